@@ -91,17 +91,9 @@ impl TryFrom<Value> for StatusResponse {
 
 /// Whether the cluster has converged to its desired state.
 pub(crate) fn is_converged(status: &Status) -> bool {
-    status.state == ClusterState::Converged && has_desired_shards(status)
-}
-
-/// Whether the cluster has its desired shards. A hash tag migration may still be in progress.
-pub(crate) fn is_settled(status: &Status) -> bool {
-    let is_migrating_hash_tags = status.hash_tags > 0.0 && status.hash_tags < 1.0;
-    is_converged(status) || is_migrating_hash_tags && has_desired_shards(status)
-}
-
-fn has_desired_shards(status: &Status) -> bool {
-    status.rebalance.is_none() && status.shards.iter().all(|shard| shard.role == ShardRole::Member)
+    status.state == ClusterState::Converged
+        && status.rebalance.is_none()
+        && status.shards.iter().all(|shard| shard.role == ShardRole::Member)
 }
 
 /// Serializes a document as indented JSON.

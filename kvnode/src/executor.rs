@@ -32,7 +32,7 @@ use std::sync::atomic::Ordering;
 use commands::Growth;
 use handoff::{ClusterId, Shard};
 use resp::redis::ScriptCache;
-use ring::{ClusterVersion, RangeSet};
+use ring::RangeSet;
 use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
 use shell::memory::Reservation;
@@ -178,7 +178,6 @@ impl Executor {
                 waiters: Waiters::default(),
                 written_points: None,
                 earliest_expiry_ms: u64::MAX,
-                cluster_version: ClusterVersion::default(),
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,

@@ -68,10 +68,7 @@ impl Ownership {
     /// # Errors
     /// Returns the reason if the shard is not admitted.
     pub(crate) fn readiness(&self) -> Result<(), String> {
-        match &*self.admission.borrow() {
-            Admission::Admitted => Ok(()),
-            Admission::Waiting(why) => Err(why.clone()),
-        }
+        self.admission.borrow().refusal().map_or(Ok(()), |why| Err(why.to_owned()))
     }
 
     /// Sends a request and waits until the resulting decision is durable and in effect.

@@ -4,7 +4,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use parking_lot::Mutex;
-use ring::Feature;
 use router_protocol::settings::DocumentSetting;
 use tokio::sync::Notify;
 
@@ -47,13 +46,12 @@ impl Documents {
         let Some(document) = &table.document else { return };
         let mut setting = self.setting.lock();
         *setting = table.documents.max(*setting);
-        let is_allowed = document.allows(Feature::Documents);
         let is_wanted =
             if setting.is_initial() { document.has_documents_by_default() } else { setting.value };
-        self.is_on.store(is_allowed && is_wanted, Relaxed);
+        self.is_on.store(is_wanted, Relaxed);
         // A shard that has just joined may not have been sent the setting yet.
         let is_claimed = |owner: &Owner| matches!(owner, Owner::Claimed { .. });
-        let is_known = !is_allowed || table.owners.iter().any(|(_, owner)| is_claimed(owner));
+        let is_known = table.owners.iter().any(|(_, owner)| is_claimed(owner));
         if is_known && !self.is_known.swap(true, Release) {
             self.became_known.notify_waiters();
         }

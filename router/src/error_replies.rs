@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use resp::Value;
-use resp::redis::{ErrorKind, OUTCOME_UNKNOWN, colocation_advice};
-use ring::{HashTags, KeyHash};
+use resp::redis::{ErrorKind, OUTCOME_UNKNOWN};
 
 use crate::routing::table::ShardInfo;
 
@@ -57,27 +56,6 @@ pub(crate) fn may_have_crashed(shard: &str, writes: bool) -> Bytes {
         "{OUTCOME_UNKNOWN}: connection to {shard} was lost twice during this read, so it was not \
          sent again; if it reads much data, it may have crashed the shard: read less at a time"
     ))
-}
-
-/// The error text for a command on several slots in a cluster without transactions across shards.
-pub(crate) fn crossslot(hash: KeyHash) -> String {
-    let remedy = crossslot_remedy(hash);
-    format!(
-        "CROSSSLOT Keys in request don't hash to the same slot, so they may live on different \
-         shards; {remedy}"
-    )
-}
-
-/// How a cluster gets transactions across shards.
-pub(crate) fn crossslot_remedy(hash: KeyHash) -> String {
-    if hash.hash_tags == HashTags::On {
-        let advice = colocation_advice(true);
-        format!("upgrade all shards and routers, which lifts this limit; until then, {advice}")
-    } else {
-        "turn on hash tags with `ringkv hash-tags`, or with hashTags in the KvCluster, and wait \
-         for the migration, which lifts this limit"
-            .to_owned()
-    }
 }
 
 /// How to raise the limits that follow from the memory budget.

@@ -16,7 +16,6 @@ use net::http::Security;
 use net::{StdListener, TcpListener};
 use resp::Command;
 use resp::commands::Role;
-use ring::ClusterVersion;
 use shard_api::quota::DatabaseLimits;
 use shard_api::{HostNames, Problem, ShardClient};
 use shell::drain::DrainToken;
@@ -149,12 +148,6 @@ impl Api {
     /// The latest statistics of the shards.
     fn statistics(&self) -> Arc<Statistics> {
         self.0.router.metrics.statistics()
-    }
-
-    /// The cluster version, which is presumed to be the newest until the first table arrives.
-    fn version(&self) -> ClusterVersion {
-        let table = self.0.tables.borrow();
-        table.document.as_ref().map_or(ClusterVersion::NEWEST, |ring| ring.version())
     }
 
     /// Queues a request for the next data thread.

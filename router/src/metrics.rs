@@ -14,7 +14,6 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::{LatencyMonitor, SlowLog};
-use ring::Feature;
 use router_protocol::RangeRefusal;
 use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
@@ -318,11 +317,9 @@ impl Metrics {
         registry.register_with_unit("user_execution", help, Unit::Seconds, seconds);
     }
 
-    fn register_transactions(&self, registry: &mut Registry, table: &Table) {
-        let is_enabled =
-            table.document.as_ref().is_some_and(|ring| ring.allows(Feature::Transactions));
-        let help = "1 if the cluster allows transactions across shards";
-        registry.register("transactions_enabled", help, ConstGauge::new(i64::from(is_enabled)));
+    fn register_transactions(&self, registry: &mut Registry) {
+        let help = "Always 1, because every cluster allows transactions across shards";
+        registry.register("transactions_enabled", help, ConstGauge::new(1_i64));
         for (field, help, select) in transactions::COUNTERS {
             let count = ConstCounter::new(self.sum(|of| select(&of.transactions)));
             registry.register(field.trim_start_matches("ringkv_"), help, count);
@@ -351,7 +348,7 @@ impl Metrics {
         let registry = root.sub_registry_with_prefix("router");
         self.register_health(registry);
         self.register_users(registry, exported_users);
-        self.register_transactions(registry, table);
+        self.register_transactions(registry);
         for (name, help, of) in COUNTERS {
             registry.register(name, help, ConstCounter::new(self.sum(of)));
         }

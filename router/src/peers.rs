@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use ring::ClusterVersion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -112,7 +111,7 @@ type PendingResponse = oneshot::Receiver<Response>;
 /// What a router knows about the other routers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum OtherRouters {
-    /// The cluster has no relay, because some process may be too old for it.
+    /// The router does not join the relay.
     Unsupported,
     /// The relay is not connected, or routers may still be on their way to it.
     Unknown,
@@ -245,21 +244,6 @@ impl Peers {
             }
             merge(pending, deadline).await.merge(&Response { is_partial, ..Response::default() })
         }
-    }
-
-    /// Like [`Self::request`], for a request that release 0.4 ignores. Before `version` shows that
-    /// every router is newer, it goes only to this one.
-    pub(crate) async fn request_since_0_5(
-        self: &Arc<Self>,
-        request: Request,
-        version: ClusterVersion,
-        deadline: Instant,
-    ) -> Response {
-        if version >= ClusterVersion::V0_5 {
-            return self.request(request, deadline).await;
-        }
-        let response = merge(self.post_locally(&Arc::new(request), deadline), deadline).await;
-        Response { is_partial: true, ..response }
     }
 
     /// Queues a request for those of this router's workers that it concerns.

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
-use router_protocol::{Hello, Version, Welcome};
+use router_protocol::{Hello, Welcome};
 use shard_api::{Secret, Token};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;
@@ -124,8 +124,7 @@ impl ShardConnection {
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: token.as_ref().map(Secret::reveal),
-            version: Version::NEWEST,
-            max_value_bytes: Some(config.value_bytes_max),
+            max_value_bytes: config.value_bytes_max,
             // The rest is for the spare bytes in the buffer of each long string.
             max_reply_bytes: Some(config.reply_bytes_max() / 32 * 31),
         };

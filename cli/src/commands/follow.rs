@@ -50,7 +50,7 @@ pub(crate) async fn follow(
         last_response = now;
         view.show(&status);
         replication.observe(&status).iter().for_each(|line| view.eprintln(line));
-        let (is_done, is_settled) = (is_done(&status), cluster_api::is_settled(&status));
+        let (is_done, is_settled) = (is_done(&status), cluster_api::is_converged(&status));
         let mut replication = status.shards.iter().filter_map(|shard| shard.replication.as_ref());
         if !is_settled || replication.any(|replication| !replication.settled) {
             settled_since = None;

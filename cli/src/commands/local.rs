@@ -158,8 +158,8 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     #[arg(value_parser = BoolishValueParser::new())]
     leases: Option<bool>,
-    /// Cluster version: 0.3 or 0.4 keeps the formats of that release, so that you can roll back;
-    /// 0.5 finalizes an upgrade now; auto does so after seven days [default: auto; saved]
+    /// Cluster version: 0.5 keeps the formats of that release, so that you can roll back; 0.6
+    /// finalizes an upgrade now; auto does so after seven days [default: auto; saved]
     #[arg(long, value_name = "VERSION")]
     cluster_version: Option<Pin>,
     /// Maximum number of connected Redis clients [default: 10000; saved]
@@ -173,9 +173,6 @@ pub(crate) struct LocalArgs {
     host: HostOptions,
     #[command(flatten)]
     pub(crate) log: LogOptions,
-    /// Create the cluster without hash tags, to test compatibility with older clusters
-    #[arg(long, hide = true)]
-    without_hash_tags: bool,
     /// Internal address of the shards and the coordinator, for tests that inject network faults
     /// with a proxy that forwards to 127.0.0.1
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), hide = true)]
@@ -215,7 +212,7 @@ Examples:
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
   ringkv local --password-file password.txt        require AUTH, now and after restarts
   ringkv local --tls-dir tls                       require TLS; see `ringkv certs`
-  ringkv local --cluster-version 0.3               keep the data readable by release 0.3.0
+  ringkv local --cluster-version 0.5               keep the data readable by release 0.5.0
 
 Options marked \"saved\" are stored in the data directory, and apply until a later start overrides
 them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.
@@ -279,6 +276,11 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let new_id = ClusterId(OsRng.next_u128());
     let Settings { mut cluster, is_new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
+    let ring = FileRingStore::new(data.ring_document());
+    let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
+    let upgrade = data.load_upgrade().map_err(Failure::storage)?;
+    let upgrade = upgrade.at_start(args.cluster_version, document.as_ref());
+    upgrade.check_consent(document.as_ref()).map_err(Failure::usage)?;
     for note in notes.into_iter().chain(cluster.notes_on_limits()) {
         terminal.eprintln(&format!("note: {note}"));
     }
@@ -299,10 +301,6 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let wait = if is_new { Duration::ZERO } else { PREVIOUS_RUN_TIMEOUT };
     prepare_ports(&mut cluster, args.bind, wait, &terminal)?;
     let secrets = open_secrets(args, &data, &cluster)?;
-    let ring = FileRingStore::new(data.ring_document());
-    let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
-    let upgrade = data.load_upgrade().map_err(Failure::storage)?;
-    let upgrade = upgrade.at_start(args.cluster_version, document.as_ref());
     if args.cluster_version.is_some() {
         data.store_upgrade(&upgrade).map_err(Failure::storage)?;
     }
@@ -329,7 +327,6 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
         certificates,
         mode,
         upgrade,
-        hash_tags: !args.without_hash_tags,
         replace_after: Duration::from_secs(cluster.replace_after.unwrap_or(REPLACE_AFTER).into()),
         terminal,
     };

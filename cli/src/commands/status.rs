@@ -125,11 +125,8 @@ fn restore_point(status: &Status, now_ms: u64) -> Option<String> {
     Some(format!("newest restore point: {} ago\n", humanize::duration(age)))
 }
 
-/// Describes the router's transactions across shards, unless they are on and idle.
+/// Describes the router's transactions across shards, unless it has none.
 fn transactions(status: &TransactionStatus) -> Option<String> {
-    if let Some(reason) = &status.reason {
-        return Some(format!("transactions across shards are off: {reason}\n"));
-    }
     let activity = &status.activity;
     let count = |rate: f64| humanize::count(rate.ceil() as u64);
     let mut text = format!(

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ring::{Feature, RangeSet};
+use ring::{ClusterVersion, RangeSet};
 use serde::{Deserialize, Serialize};
 use store::{Store, StoreError};
 
@@ -95,7 +95,7 @@ impl Persistence {
             return;
         }
         self.since_commit = Duration::ZERO;
-        self.is_active = self.is_active || stored_version(store).allows(Feature::StoredCounts);
+        self.is_active = self.is_active || stored_version(store) >= ClusterVersion::BASELINE;
         if self.is_active {
             self.is_outdated = false;
             commit(store, slices, credit)

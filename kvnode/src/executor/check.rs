@@ -3,15 +3,15 @@
 use ring::{Point, RangeSet, RingRange};
 use router_protocol::RangeRefusal;
 
-use super::range_table::{Admission, RangeTable};
+use super::range_table::RangeTable;
 
 /// Returns the served range that contains `point`, or the reason why the point is not served.
 pub(super) fn check_point(
     range_table: &RangeTable,
     point: Point,
 ) -> Result<RingRange, RangeRefusal> {
-    if let Admission::Waiting(reason) = &range_table.admission {
-        return Err(RangeRefusal::Loading(reason.clone()));
+    if let Some(reason) = range_table.admission.refusal() {
+        return Err(RangeRefusal::Loading(reason.to_owned()));
     }
     match range_table.ranges.entry(point) {
         Some((range, claim)) if claim.frozen => Err(RangeRefusal::Frozen(range)),

@@ -6,7 +6,7 @@ use ring::Point;
 use shell::clock::since_boot;
 use store::RecordKey;
 
-use super::check::check_point;
+use super::Admission;
 use super::keys::{Guards, check_captures};
 use super::limits::ExecutorLimits;
 use super::locks::Locks;
@@ -45,7 +45,8 @@ impl TaskContext<'_> {
 
     /// Whether the shard is admitted, and owns `point` in a range that is not frozen.
     pub(super) fn serves(&self, point: Point) -> bool {
-        check_point(self.range_table, point).is_ok()
+        !matches!(self.range_table.admission, Admission::Waiting(_))
+            && self.range_table.ranges.get(point).is_some_and(|claim| !claim.frozen)
     }
 
     /// Whether a handoff that captures the writes to `point` has a full queue.

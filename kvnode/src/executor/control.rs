@@ -140,22 +140,17 @@ impl Executor {
 
     /// Checks what must hold between two commands, in constant time.
     fn check_invariants(&self) {
-        let Self { data, range_table, .. } = self;
+        let data = &self.data;
         invariant!(!data.broker.has_staged(), "a command sends or drops its staged messages");
         invariant!(
             data.broker.notified_classes == data.stats.notifications.value,
             "the broker publishes the keyspace events that the shard reports"
-        );
-        invariant!(
-            data.cluster_version == range_table.version,
-            "commands see the features of the current range table"
         );
     }
 
     fn publish(&mut self, range_table: RangeTable) {
         // A range may have had another owner meanwhile, and keys may be placed differently.
         self.data.writer.marks().outdate();
-        self.data.cluster_version = range_table.version;
         let previous = std::mem::replace(&mut self.range_table, range_table);
         self.adapt_value_limit();
         let RangeTable { ranges, hash_tags, .. } = &self.range_table;

@@ -28,7 +28,7 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
-use ring::{Feature, KeyHash, Point};
+use ring::{KeyHash, Point};
 use router_protocol::{Caller, Header, RangeRefusal, alone, legacy, routing_key};
 use runner::{Call, Requester};
 use store::RecordKey;
@@ -154,14 +154,12 @@ impl Executor {
         id: Id,
         prefetch: Prefetch,
     ) -> Invocation {
-        let reach = if !session.runs_transactions() {
+        let reach = if !session.is_router {
             Reach::Slot
         } else if header.is_some_and(|header| header.is_alone) {
             Reach::Shard
-        } else if self.range_table.version.allows(Feature::Transactions) {
-            Reach::SlotOrEscape
         } else {
-            Reach::Slot
+            Reach::SlotOrEscape
         };
         let Some(header @ &Header { database, caller, client, .. }) = header else {
             let plain = Invocation::new(session.client.database(), prefetch);
@@ -349,10 +347,6 @@ impl Executor {
 
     /// Arranges a wake-up for a command that has met a lock, and returns its refusal.
     fn await_unlock(&mut self, session: &Session, point: Point) -> RangeRefusal {
-        // An older router would not understand the wake-up.
-        if session.is_router && !session.runs_transactions() {
-            return RangeRefusal::Frozen(point.slot());
-        }
         self.locks.note_refused(session, point);
         RangeRefusal::Locked(point.slot())
     }

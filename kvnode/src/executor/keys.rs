@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use commands::Session;
 use planted::Bug;
-use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
+use ring::{KeyHash, Point, RangeSet, RingRange};
 use router_protocol::RangeRefusal;
 use store::RecordKey;
 
@@ -13,7 +13,7 @@ use super::check::{check_point, check_unblocked};
 use super::locks::Locks;
 use super::rename_index::Renames;
 use super::transaction::Capture;
-use super::{Admission, Executor, NotRun, RangeTable};
+use super::{Executor, NotRun, RangeTable};
 
 /// The state that can block access to a key. It does not borrow the records, so that a running
 /// script can check additional keys.
@@ -71,13 +71,9 @@ impl Guards<'_> {
         Ok(())
     }
 
-    /// Whether the key is migrating to the slot of its hash tag, or its database is closed.
+    /// Whether the key's database is closed.
     #[inline]
     fn is_placement_changing(&self, key: &RecordKey) -> bool {
-        if self.hash.hash_tags != HashTags::On {
-            return self.hash.destination(key.key()).is_some()
-                && !planted::is(Bug::ServeMovingTags);
-        }
         let closed = self.range_table.closed;
         !closed.is_empty() && key.database().is_some_and(|database| closed.contains(database))
     }
@@ -130,11 +126,7 @@ impl Executor {
         {
             return Err(NotRun::NoLease(Arc::clone(lease), arrived));
         }
-        match &self.range_table.admission {
-            Admission::Admitted => Ok(()),
-            Admission::Waiting(reason) => {
-                Err(NotRun::Refused(RangeRefusal::Loading(reason.clone())))
-            }
-        }
+        let refusal = self.range_table.admission.refusal();
+        refusal.map_or(Ok(()), |why| Err(NotRun::Refused(RangeRefusal::Loading(why.to_owned()))))
     }
 }

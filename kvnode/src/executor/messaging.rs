@@ -7,14 +7,14 @@ mod relay;
 pub(super) mod trackers;
 pub(super) mod waiters;
 
-use commands::{CommandError, Session, count_available};
+use commands::{Session, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Awaited, Namespace, OwnDatabases, Reply, Subscriptions};
-use ring::{Feature, RingRange};
+use ring::RingRange;
 use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
-use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
+use router_protocol::feed::{Event, Request, point_of};
 use router_protocol::settings::{Bits, DocumentSetting, NotificationSetting, Setting};
 use runner::Limits;
 use shell::clock::since_boot;
@@ -162,8 +162,7 @@ impl Executor {
     pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
         let owns_ranges = self.may_own_ranges();
         let is_replicated = self.is_replicated();
-        let may_open_journal =
-            !self.data.broker.has_ended() && self.range_table.version.allows(Feature::Receipts);
+        let may_open_journal = !self.data.broker.has_ended();
         let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
         match request {
             Request::Count(topic, count) => broker.set_count(feed, &topic, count),
@@ -211,7 +210,7 @@ impl Executor {
     #[inline]
     pub(super) fn send_invalidations(&mut self) {
         if self.data.trackers.has_writes() {
-            for (feed, event) in self.data.trackers.take_events(self.range_table.version) {
+            for (feed, event) in self.data.trackers.take_events() {
                 self.data.broker.send(feed, self.data.writer.last_batch(), &event);
             }
         }
@@ -262,9 +261,6 @@ pub(super) fn stage(
     range_table: &RangeTable,
     limits: Limits,
 ) -> Result<Reply, NotRun> {
-    if !range_table.version.allows(Feature::Collections) {
-        return Err(CommandError::limit(NOT_UPGRADED).into());
-    }
     // In both cases, routers no longer expect messages from this process.
     if broker.has_ended() {
         return Err(NotRun::Refused(RangeRefusal::Loading(SHUTTING_DOWN.to_owned())));

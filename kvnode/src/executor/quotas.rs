@@ -2,7 +2,6 @@
 //! measures the databases, and evicts the keys that it selects.
 
 use resp::Command;
-use ring::Feature;
 use shard_api::quota::{self, DatabaseSize};
 use shell::clock::since_boot;
 use store::{BatchNo, RecordKey};
@@ -34,9 +33,7 @@ pub(crate) struct QuotaScan {
 impl Executor {
     /// Takes the quotas from a router's long poll.
     pub(super) fn update_quotas(&mut self, watch: &Command) {
-        if self.range_table.version.allows(Feature::Isolation)
-            && let Some(quotas) = quota::parse(watch)
-        {
+        if let Some(quotas) = quota::parse(watch) {
             let stats = &self.data.stats;
             let counted = |database: u8| {
                 let n_bytes = stats.stored.database_bytes.get(&database).copied().unwrap_or(0);

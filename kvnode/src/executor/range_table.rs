@@ -16,6 +16,9 @@ use store::Scope;
 
 use super::traffic::DatabaseMeter;
 
+const MIGRATING: &str =
+    "the data is being migrated to cluster version 0.5; `ringkv status` shows the progress";
+
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
@@ -23,6 +26,20 @@ pub(crate) enum Admission {
     Admitted,
     /// Not admitted yet. The reason is sent after `-LOADING `.
     Waiting(String),
+    /// Admitted, but the cluster version is below the baseline. Only background work goes on.
+    Migrating,
+}
+
+impl Admission {
+    /// Why no client is served, if that is so.
+    #[inline]
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        match self {
+            Self::Admitted => None,
+            Self::Waiting(reason) => Some(reason),
+            Self::Migrating => Some(MIGRATING),
+        }
+    }
 }
 
 /// The state that decides whether a command may run here. A point outside `ranges` is unowned.
@@ -50,7 +67,6 @@ pub(crate) struct RangeTable {
 pub(crate) struct Claims {
     /// The unfrozen ranges. Their epochs reveal a range that was handed off and has come back.
     pub(crate) ranges: RangeMap<Epoch>,
-    hash_tags: HashTags,
 }
 
 impl RangeTable {
@@ -96,7 +112,7 @@ impl RangeTable {
         let is_admitted = self.admission == Admission::Admitted;
         let served = self.ranges.iter().filter(|(_, claim)| is_admitted && !claim.frozen);
         let ranges = served.map(|(range, claim)| (range, claim.epoch)).collect();
-        Claims { ranges, hash_tags: self.hash_tags }
+        Claims { ranges }
     }
 
     /// Builds the view that is published to routers.

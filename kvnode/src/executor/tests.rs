@@ -39,7 +39,8 @@ use prometheus_client::registry::Registry;
 use resp::Command;
 use resp::redis::{Reply, ServerInfo};
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
-use router_protocol::{Caller, Header, Version, exec};
+use router_protocol::exec;
+use router_protocol::{Caller, Header};
 use shard_api::RangeClaim;
 use shell::clock::TestClock;
 use store::{Durability, Record, Store, StoreConfig};
@@ -216,14 +217,9 @@ fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
 fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
-    range_table.version = ClusterVersion::NEWEST;
+    range_table.version = ring::ClusterVersion::NEWEST;
     range_table.ranges.insert(RingRange::FULL, RangeClaim { epoch: 1, frozen: false });
     range_table
-}
-
-/// Like [`serving`], in a cluster that has not been upgraded beyond this version.
-fn serving_at(version: ClusterVersion) -> RangeTable {
-    RangeTable { version, ..serving() }
 }
 
 /// The range that contains only the key's point.

@@ -25,7 +25,7 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Message, Reply};
-use ring::{ClusterVersion, Point, RangeSet};
+use ring::{Point, RangeSet};
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use runner::{Call, DISK_FULL, Limits, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
@@ -84,8 +84,6 @@ pub(super) struct ShardData {
     pub(super) written_points: Option<Vec<Point>>,
     /// When the first of the keys expires that were looked up since this was set to `u64::MAX`.
     pub(super) earliest_expiry_ms: u64,
-    /// Follows the range table.
-    pub(super) cluster_version: ClusterVersion,
     /// The generator behind commands such as SPOP.
     pub(super) random: SplitMix64,
 }

@@ -6,7 +6,7 @@ use commands::Session;
 use resp::commands::Id;
 use resp::redis::OwnDatabases;
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
-use shard_api::value_limit::{highest, lowest};
+use shard_api::value_limit::{MAX_BYTES, lowest};
 
 use super::Executor;
 use crate::Config;
@@ -45,8 +45,7 @@ impl Executor {
     pub(super) fn adapt_value_limit(&mut self) {
         let Some(limit) = &self.adaptive_limit else { return };
         let max_bytes = lowest(limit.routers.values().copied()).min(limit.own_bytes);
-        self.limits.max_value_bytes = max_bytes.min(highest(self.range_table.version));
-        // Routers apply the version themselves, because a starting shard does not know it yet.
+        self.limits.max_value_bytes = max_bytes;
         if std::mem::replace(&mut self.data.stats.max_value_bytes, max_bytes) != max_bytes {
             self.publish_view();
         }
@@ -70,8 +69,7 @@ impl Executor {
             // A client's compressed payload must not expand beyond what the router has checked.
             let checked_bytes = command.raw().len() + MAX_PAYLOAD_OVERHEAD_BYTES;
             let allowed_bytes = if id == Id::Restore { checked_bytes } else { usize::MAX };
-            limits.max_value_bytes =
-                limits.max_value_bytes.max(allowed_bytes.min(highest(self.range_table.version)));
+            limits.max_value_bytes = limits.max_value_bytes.max(allowed_bytes.min(MAX_BYTES));
         }
         limits
     }

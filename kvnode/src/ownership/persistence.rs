@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use engine::format::{self, Generation};
 use handoff::{ClusterId, Decisions, Incarnation, Shard};
-use ring::{ClusterVersion, Feature, RingDocument};
+use ring::{ClusterVersion, RingDocument};
 use shell::rng::Rng;
 use store::{MetaKey, Store, StoreError};
 
@@ -18,9 +18,9 @@ use super::volume::VolumeError;
 /// a new replica has received as a snapshot. These are the wrappers up to version 0.3.
 const NAMED_WRAPPERS: [(ClusterVersion, &str); 5] = [
     (ClusterVersion::V0_2, r#"{"with_collections":"#),
-    (Feature::Summaries.version(), r#"{"with_summaries":"#),
-    (Feature::Transactions.version(), r#"{"with_transactions":"#),
-    (Feature::Redis74.version(), r#"{"with_redis_7_4":"#),
+    (ClusterVersion::from_number(7), r#"{"with_summaries":"#),
+    (ClusterVersion::from_number(9), r#"{"with_transactions":"#),
+    (ClusterVersion::from_number(11), r#"{"with_redis_7_4":"#),
     (ClusterVersion::V0_3, r#"{"with_chosen_tokens":"#),
 ];
 /// The text before the number in the wrapper of every later version.
@@ -98,14 +98,11 @@ pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>
 }
 
 const fn generation_of(version: ClusterVersion) -> Generation {
-    if version.allows(Feature::CompressedTables) {
-        Generation::Compressed
-    } else if version.allows(Feature::Summaries) {
-        Generation::Summaries
-    } else if version.allows(Feature::Collections) {
-        Generation::Collections
-    } else {
-        Generation::Plain
+    match version.number() {
+        16.. => Generation::Compressed,
+        7.. => Generation::Summaries,
+        5.. => Generation::Collections,
+        _ => Generation::Plain,
     }
 }
 

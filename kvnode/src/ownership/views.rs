@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use handoff::{Decisions, HandoffId};
 use parking_lot::Mutex;
-use ring::RingDocument;
+use ring::{ClusterVersion, RingDocument};
 use shard_api::{Peers, RangeClaim, ShardState};
 
 use super::Progress;
@@ -22,10 +22,12 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
         );
     }
     claims.sort_unstable_by_key(|(range, _)| *range);
+    let version = decisions.ring().map(RingDocument::version).unwrap_or_default();
+    let is_migrating = *admission == Admission::Admitted && version < ClusterVersion::BASELINE;
     RangeTable {
-        admission: admission.clone(),
+        admission: if is_migrating { Admission::Migrating } else { admission.clone() },
         ring_epoch: decisions.ring_epoch(),
-        version: decisions.ring().map(RingDocument::version).unwrap_or_default(),
+        version,
         hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
         colocated: decisions.ring().map(|ring| ring.colocated_databases).unwrap_or_default(),
         closed: decisions.ring().map(|ring| ring.closed_databases).unwrap_or_default(),

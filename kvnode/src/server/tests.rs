@@ -112,7 +112,10 @@ impl Harness {
             drain,
             metrics: control.client_metrics,
             server: tokio::task::spawn_local(data.serve()),
-            hello: format!("RINGKV.HELLO 1 ROUTER {} {incarnation}", config.cluster),
+            hello: format!(
+                "RINGKV.HELLO 1 ROUTER {} {incarnation}  RESP3 TXN 0 MICROS 5",
+                config.cluster
+            ),
             _opened: opened,
             _dir: dir,
         };
@@ -232,6 +235,9 @@ impl Client {
         }
     }
 }
+
+/// Part of the reply to a handshake.
+const WELCOME: &str = "~[Integer(5), Integer(1)";
 
 /// Formats a reply as `+OK`, `-ERR why`, `:1`, `$value`, `$nil` or `closed`; others use `Debug`.
 fn text_of(reply: Option<Value>) -> String {

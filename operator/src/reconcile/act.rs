@@ -44,10 +44,6 @@ fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
-    // Routers of another release may not understand a ring that is migrating to hash tags.
-    if view.cluster.spec.hash_tags && plan.outdated_pods == 0 {
-        coordinator.add_hash_tags();
-    }
     coordinator.set_colocated(view.desired_colocation(jobs));
 }
 

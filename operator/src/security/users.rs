@@ -2,7 +2,7 @@
 //! even after a rollback.
 
 use crd::condition_reasons as reason;
-use ring::{ClusterVersion, Feature};
+use ring::ClusterVersion;
 use shard_api::Users;
 
 use super::supplied::Supplied;
@@ -62,6 +62,6 @@ fn assumed_version(input: Input<'_>, last: Option<&[u8]>) -> ClusterVersion {
 fn check(bytes: &[u8], version: ClusterVersion) -> Result<(), String> {
     let users = Users::parse(bytes).map_err(|error| error.to_string())?;
     let Some(line) = users.first_confined_line() else { return Ok(()) };
-    let allowed = version.require(Feature::ConfinedRoles);
-    allowed.map_err(|why| format!("line {line}: roles that name databases are {why}"))
+    let why = || format!("line {line}: roles that name databases need cluster version 0.4");
+    (version >= ClusterVersion::V0_4).then_some(()).ok_or_else(why)
 }

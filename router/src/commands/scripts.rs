@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
 use resp::redis::{
-    CommandResult, RepeatedScripts, Reply, ScriptCache, ScriptSource, Sha, is_function_call,
-    script_digest, store_script_command,
+    CommandResult, Reply, ScriptCache, ScriptSource, Sha, is_function_call, script_digest,
+    store_script_command,
 };
 use resp::{Command, Value};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, mpsc};
@@ -65,8 +65,8 @@ impl SharedScripts {
     }
 
     /// How many bytes [`Self::resolve_all`] would add to these commands.
-    pub(crate) fn expansion_bytes(&self, commands: &[Command], repeated: RepeatedScripts) -> usize {
-        self.texts.lock().expansion_bytes(commands, repeated)
+    pub(crate) fn expansion_bytes(&self, commands: &[Command]) -> usize {
+        self.texts.lock().expansion_bytes(commands)
     }
 
     /// Returns the commands that must run first, to fetch the scripts that are not cached and to
@@ -129,15 +129,9 @@ impl SharedScripts {
     }
 
     /// Like [`Self::resolve`], for all commands of a transaction.
-    pub(crate) fn resolve_all(
-        &self,
-        commands: &mut [Command],
-        role: Role,
-        repeated: RepeatedScripts,
-    ) -> Result<(), &'static str> {
-        let to_store = self.texts.lock().resolve_all(commands, role, repeated)?;
+    pub(crate) fn resolve_all(&self, commands: &mut [Command], role: Role) {
+        let to_store = self.texts.lock().resolve_all(commands, role);
         self.queue_for_storing(to_store);
-        Ok(())
     }
 
     /// Caches the scripts that another worker has sent.

@@ -23,8 +23,6 @@ use window::{Extent, Sample, Window, width};
 /// The chunks in a round of a flush. A long KEYS or DBSIZE has at least as many, so that a few
 /// shards are not idle for most of each round trip.
 const CHUNKS_PER_ROUND: usize = 16;
-/// Maximum chunks in a round for a shard that takes only one range in each.
-const MAX_SINGLE_RANGES: usize = 8;
 /// Keys listed per chunk of KEYS.
 const KEYS_CHUNK: usize = 1_000;
 /// Keys counted per chunk of DBSIZE.
@@ -76,14 +74,6 @@ enum WalkKind {
     },
 }
 
-/// The shard that is asked for a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
-    pub(crate) shard: ShardIndex,
-    /// Whether it understands a [`ListRequest`].
-    pub(crate) takes_lists: bool,
-}
-
 impl Walk {
     fn new(kind: WalkKind, origin: Point) -> Self {
         let todo = RingRange::new(origin, Point::MAX).map(|range| (origin, range));
@@ -123,13 +113,6 @@ impl Walk {
     /// `FLUSHALL` if `all_databases` is set, and otherwise `FLUSHDB`.
     pub(crate) fn flush(all_databases: bool) -> Self {
         Self::new(WalkKind::Flush { all_databases }, Point::MIN)
-    }
-
-    /// Omits the all-databases option, which shards that support only database 0 would reject.
-    pub(crate) fn restrict_to_one_database(&mut self) {
-        if let WalkKind::Flush { all_databases } = &mut self.kind {
-            *all_databases = false;
-        }
     }
 
     /// `RANDOMKEY`: finds the first key at or after `from`, wrapping around the ring.
@@ -197,7 +180,7 @@ impl Walk {
     pub(crate) fn take_round<E>(
         &mut self,
         now: Instant,
-        locate: impl FnMut(Point) -> Result<(Target, Point), E>,
+        locate: impl FnMut(Point) -> Result<(ShardIndex, Point), E>,
     ) -> Result<Vec<(ShardIndex, u32, Bytes)>, E> {
         let Some(first) = self.next_start() else { return Ok(Vec::new()) };
         let n_found = self.count;
@@ -205,14 +188,14 @@ impl Walk {
         let shares = self.take_ranges(first, extent, locate)?;
         let is_long = self.window().is_none() && self.n_completed > 0;
         let mut chunks = Vec::new();
-        for (target, ranges) in &shares {
+        for (shard, ranges) in &shares {
             let n_chunks = if is_long { CHUNKS_PER_ROUND.div_ceil(shares.len()) } else { 1 };
-            let size = if target.takes_lists { ranges.len().div_ceil(n_chunks) } else { 1 };
-            chunks.extend(ranges.chunks(size).map(|ranges| (*target, ranges)));
+            let size = ranges.len().div_ceil(n_chunks);
+            chunks.extend(ranges.chunks(size).map(|ranges| (*shard, ranges)));
         }
-        let round = chunks.iter().map(|&(target, ranges)| {
-            let frame = self.frame(target, ranges, extent.keys_per_chunk(chunks.len()));
-            (target.shard, self.start_chunk(ranges.to_vec()), frame)
+        let round = chunks.iter().map(|&(shard, ranges)| {
+            let frame = self.frame(ranges, extent.keys_per_chunk(chunks.len()));
+            (shard, self.start_chunk(ranges.to_vec()), frame)
         });
         Ok(round.collect())
     }
@@ -229,23 +212,23 @@ impl Walk {
         &mut self,
         first: Point,
         extent: Extent,
-        mut locate: impl FnMut(Point) -> Result<(Target, Point), E>,
-    ) -> Result<BTreeMap<Target, Vec<RingRange>>, E> {
+        mut locate: impl FnMut(Point) -> Result<(ShardIndex, Point), E>,
+    ) -> Result<BTreeMap<ShardIndex, Vec<RingRange>>, E> {
         let closes_gaps = self.window().is_some() && self.is_gap(first);
-        let mut shares: BTreeMap<Target, Vec<RingRange>> = BTreeMap::new();
+        let mut shares: BTreeMap<ShardIndex, Vec<RingRange>> = BTreeMap::new();
         let mut covered = 0;
         for _ in 0..extent.max_ranges {
             let Some((&start, &todo)) = self.todo.range(first..).next() else { break };
             if closes_gaps && self.distance(start) > self.reached {
                 break;
             }
-            let (target, last) = match locate(start) {
+            let (shard, last) = match locate(start) {
                 Ok(found) => found,
                 Err(error) if start == first => return Err(error),
                 Err(_) => break,
             };
-            let share = shares.entry(target).or_default();
-            if share.len() >= if target.takes_lists { MAX_RANGES } else { MAX_SINGLE_RANGES } {
+            let share = shares.entry(shard).or_default();
+            if share.len() >= MAX_RANGES {
                 break;
             }
             let (range, rest) = split_before(todo, last.next());
@@ -262,41 +245,30 @@ impl Walk {
     }
 
     /// Encodes a chunk of a walk that reads. `share` is its part of a window, in keys.
-    fn frame(&self, target: Target, ranges: &[RingRange], share: usize) -> Bytes {
+    fn frame(&self, ranges: &[RingRange], share: usize) -> Bytes {
         let (max_examined, max_found, options) = match &self.kind {
             WalkKind::Scan { window, options } => {
                 let earlier = self.keys.range(..ranges[0].start()).map(|(_, keys)| keys.len());
                 let n_earlier: usize = earlier.sum();
                 let n_missing = window.count.saturating_sub(n_earlier).max(1);
                 // A full page only needs the few keys that share its cursor.
-                let may_skip =
-                    target.takes_lists && !options.is_empty() && n_earlier < window.count;
+                let may_skip = !options.is_empty() && n_earlier < window.count;
                 (if may_skip { share } else { share.min(n_missing) }, n_missing, &options[..])
             }
             WalkKind::Keys { options, .. } => (KEYS_CHUNK, KEYS_CHUNK, &options[..]),
             WalkKind::RandomKey { .. } => (1, 1, &[][..]),
             WalkKind::Count | WalkKind::Flush { .. } => (COUNT_CHUNK, 0, &[][..]),
         };
-        let command = if target.takes_lists {
-            ListRequest { ranges: ranges.to_vec(), max_examined, max_found }.command(options)
-        } else {
-            let name = if max_found == 0 { "RINGKV.COUNT" } else { "RINGKV.SCAN" };
-            router_protocol::chunk(name, ranges[0], max_examined, options)
-        };
-        command.into_raw()
+        let request = ListRequest { ranges: ranges.to_vec(), max_examined, max_found };
+        request.command(options).into_raw()
     }
 
     /// Takes the next chunk of a flush: what is left of the ranges that one shard owns. Returns its
     /// number and its encoded command.
-    pub(crate) fn take_flush(
-        &mut self,
-        owned: &RangeSet,
-        takes_several: bool,
-    ) -> Option<(u32, Bytes)> {
+    pub(crate) fn take_flush(&mut self, owned: &RangeSet) -> Option<(u32, Bytes)> {
         let WalkKind::Flush { all_databases } = self.kind else { return None };
-        let max_ranges = if takes_several { MAX_FLUSH_RANGES } else { 1 };
         let todo: RangeSet = std::mem::take(&mut self.todo).into_values().collect();
-        let chunk: RangeSet = todo.intersection(owned).iter().take(max_ranges).collect();
+        let chunk: RangeSet = todo.intersection(owned).iter().take(MAX_FLUSH_RANGES).collect();
         self.add_todo(todo.subtract(&chunk).iter());
         let more = chunk.iter().skip(1).collect();
         let flush = router_protocol::flush(chunk.iter().next()?, FLUSH_CHUNK, all_databases, &more);

@@ -76,7 +76,7 @@ fn reserve(command: &Command, stream: &Stream, thread: &Thread) -> Option<UserPe
     let id = lookup(command.name()).map(|spec| spec.id);
     let id = id.filter(|id| matches!(id, Id::Auth | Id::Hello))?;
     let check = |name: &[u8], given: &[u8]| {
-        let result = thread.accounts.check(name, given, thread.version.get());
+        let result = thread.accounts.check(name, given);
         if result == PasswordCheck::Incorrect {
             let client = stream.peer_addr().map(|it| net::canonical(it).to_string());
             let user = thread.accounts.existing(name);

@@ -289,8 +289,7 @@ impl Client {
     pub(crate) fn apply_users(&self, users: &Users) -> bool {
         let state = &mut *self.state.borrow_mut();
         let Some(user) = state.session.user() else { return true };
-        let version = state.thread.version.get();
-        if let Some(rights) = state.thread.accounts.rights_under(users, user, version) {
+        if let Some(rights) = state.thread.accounts.rights_under(users, user) {
             state.session.set_rights(rights);
             if state.close_if_namespace_changed() {
                 self.wake();

@@ -14,7 +14,6 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
 use self::plan::Planner;
-use self::pubsub::check_messaging;
 use self::scripts::ScriptResolver;
 use self::send::SendResult;
 use crate::PipelineOrder;
@@ -47,8 +46,6 @@ mod tracking;
 mod transaction;
 
 pub(crate) use spanning::deliver;
-
-const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
 
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
 pub(crate) struct DispatchContext<'a> {
@@ -151,16 +148,7 @@ impl ClientState {
             return;
         }
         let (len, hash) = (command.raw().len(), self.key_hash());
-        let needs_databases =
-            |spec: &CommandSpec| matches!(spec.id, Id::Select | Id::Move | Id::Copy);
         let (id, work) = match route_command(&self.thread, &command, self.session.rights(), hash) {
-            Route::Local(spec) | Route::One { spec, .. }
-                if needs_databases(spec)
-                    && !self.thread.supports_databases.get()
-                    && !command.arg_is(1, "0") =>
-            {
-                return self.push_reply(|out| encode::error(out, ONE_DATABASE));
-            }
             Route::Local(spec) if spec.kind == Kind::PubSub => {
                 return self.accept_pubsub(spec, command, ctx);
             }
@@ -201,12 +189,7 @@ impl ClientState {
             Route::Gather(spec) => {
                 (spec.id, planner(&self.thread, hash).gather(spec, command, &ctx.worker.table()))
             }
-            Route::Walk(id, mut walk) => {
-                if !self.thread.supports_databases.get() {
-                    walk.restrict_to_one_database();
-                }
-                (id, Work::Walk(walk))
-            }
+            Route::Walk(id, walk) => (id, Work::Walk(walk)),
         };
         self.enqueue(Some(id), hash.database, len, work, ctx);
     }
@@ -226,12 +209,6 @@ impl ClientState {
     }
 
     fn accept_exec(&mut self, mut transaction: Transaction, ctx: &DispatchContext) {
-        let is_pubsub = |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
-        if let Err(reply) = check_messaging(ctx.worker)
-            && transaction.commands.iter().any(is_pubsub)
-        {
-            return self.reply_with(&reply, false);
-        }
         let selected = transaction.selected().filter(|it| *it != self.session.database());
         let mut needs_answers = false;
         for command in &transaction.commands {
@@ -240,11 +217,6 @@ impl ClientState {
             needs_answers |= is_answered_by_router(spec, command);
         }
         transaction.simplify(self.session.database());
-        if !self.thread.supports_databases.get()
-            && selected.or(transaction.start_database()).is_some()
-        {
-            return self.push_reply(|out| encode::error(out, ONE_DATABASE));
-        }
         if selected.is_some() {
             // It must not be sent before it has been marked below.
             self.retry.start_collecting();
@@ -324,7 +296,7 @@ impl ClientState {
     fn accept_pubsub(&mut self, spec: &CommandSpec, command: Command, ctx: &DispatchContext) {
         let len = command.raw().len();
         let is_stream = self.connection.is_stream();
-        match pubsub::plan(spec, command, is_stream, &mut self.accounting(), ctx.worker) {
+        match pubsub::plan(spec, command, is_stream, &mut self.accounting()) {
             // Channels belong to no database.
             Ok(work) => self.enqueue(Some(spec.id), 0, len, work, ctx),
             Err(reply) => self.reply_with(&reply, false),
@@ -480,7 +452,6 @@ fn route_command(thread: &Thread, command: &Command, rights: Rights, hash: KeyHa
 fn planner(thread: &Thread, hash: KeyHash) -> Planner {
     Planner {
         hash,
-        version: thread.version.get(),
         split_multi_key: thread.config.split_multi_key,
         pipeline_order: thread.config.pipeline_order,
         is_restoring: thread.is_restoring.get(),

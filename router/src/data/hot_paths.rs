@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use resp::commands::{Rights, Role};
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value};
-use ring::{HashTags, KeyHash, Point, Ring, RingDocument};
+use ring::{KeyHash, Point, Ring, RingDocument};
 use router_protocol::read_header;
 use shell::clock::SystemClock;
 use tokio::task::LocalSet;
@@ -76,7 +76,6 @@ impl Relay {
         let inside = tasks.enter();
         worker.install(Arc::new(table(document)));
         drop(inside);
-        worker.upstreams().iter().for_each(|upstream| upstream.assume_newest_version());
         let shards = worker.upstreams().into_iter().map(|upstream| ShardLink {
             upstream,
             decoder: ReplyDecoder::new(worker.thread.reply_limits()),
@@ -174,5 +173,5 @@ fn table(document: &RingDocument) -> Table {
     let owner = |name: &String| Owner::Claimed { shard: index[&**name], epoch: 1, frozen: false };
     let owners = ring.assignment().iter().map(|(range, name)| (range, owner(name))).collect();
     let ring_epoch = document.epoch;
-    Table { ring_epoch, hash_tags: HashTags::On, shards, owners, ..Table::default() }
+    Table { ring_epoch, shards, owners, ..Table::default() }
 }

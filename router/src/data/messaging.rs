@@ -16,7 +16,6 @@ use planted::Bug;
 use resp::Protocol;
 use resp::commands::is_channel_visible;
 use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
-use ring::Feature;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, Request};
 use router_protocol::settings::{DocumentSetting, NotificationSetting};
@@ -112,18 +111,12 @@ impl Messaging {
         })
     }
 
-    /// False while some shard or router may be too old for pub/sub and blocking.
-    pub(crate) fn is_supported(&self) -> bool {
-        self.table.borrow().document.as_ref().is_none_or(|ring| ring.allows(Feature::Collections))
-    }
-
     /// Follows a new table.
     pub(crate) fn install(self: &Rc<Self>, table: &Arc<Table>) {
-        let was_supported = self.is_supported();
         let previous = self.table.replace(Arc::clone(table));
         self.spread(table.notifications);
         self.spread_documents(table.documents);
-        if previous.has_same_routes(table) && was_supported {
+        if previous.has_same_routes(table) {
             return;
         }
         let was_complete = previous.is_complete();
@@ -131,7 +124,7 @@ impl Messaging {
             self.unclaimed_until.set(was_complete.then(|| self.deadline()));
             self.unclaimed_since.set(was_complete.then(|| self.thread.now()));
         }
-        let Some(id) = self.feed_id.get().filter(|_| self.is_supported()) else { return };
+        let Some(id) = self.feed_id.get() else { return };
         self.open_feeds(id);
         for feed in self.feeds() {
             let is_listed = table.shards.iter().any(|shard| shard.name == feed.name());

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use receipts::{Acknowledgement, Fate, Session, SessionId, Settle, Settlement};
 use resp::Value;
-use resp::redis::ErrorKind;
-use ring::Feature;
 use shell::backoff::Backoff;
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::{Instant, sleep, timeout};
@@ -21,30 +19,28 @@ use crate::shard_connection::{DialError, Dialer, ShardConnection, unexpected_rep
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
 /// Connects to a shard, and opens a session if the cluster version allows it. Otherwise the first
-/// acknowledgement will. There is no session if the shard does not know the command.
+/// acknowledgement will.
 pub(crate) async fn dial(
     dialer: &Dialer<'_>,
     thread: &Thread,
     shard: &ShardInfo,
     cluster: &str,
-) -> Result<(ShardConnection, Option<Session>), DialError> {
+) -> Result<(ShardConnection, Session), DialError> {
     let new_session = || Session::new(SessionId(OsRng.next_u64()));
     let mut connection = dialer.dial(shard, cluster).await?;
     let mut session = new_session();
     let next = connection.n_calls;
-    let opening = thread.allows(Feature::Receipts).then(|| session.acknowledge(next, next));
-    let Some(opening) = opening.flatten() else { return Ok((connection, Some(session))) };
+    let Some(opening) = session.acknowledge(next, next) else { return Ok((connection, session)) };
     let opening = Acknowledgement { awaits_commit: true, ..opening }.command();
     let Ok(reply) = timeout(thread.config.shard_timeout, connection.call(&opening)).await else {
         // A shard whose disk hangs can still serve reads, so do not wait for it again.
-        return Ok((dialer.dial(shard, cluster).await?, Some(new_session())));
+        return Ok((dialer.dial(shard, cluster).await?, new_session()));
     };
     let reply = reply.map_err(DialError::Failed)?;
-    match ErrorKind::of_frame(&reply) {
-        None if reply.starts_with(b"+") => Ok((connection, Some(session))),
-        Some(ErrorKind::UnknownCommand) => Ok((connection, None)),
-        _ => Err(DialError::Failed(unexpected_reply(&reply))),
+    if !reply.starts_with(b"+") {
+        return Err(DialError::Failed(unexpected_reply(&reply)));
     }
+    Ok((connection, session))
 }
 
 /// Asks a shard, wherever it is by now, for the receipts of a connection that has been closed. It

@@ -32,8 +32,6 @@ const MAX_MARGIN_BYTES: usize = 1 << 20;
 
 const CONTENDED: &str = "TRYAGAIN the rename was interrupted repeatedly by other renames or \
     by slow shards; nothing was renamed; try again";
-const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rename keys without \
-    a common hash tag; nothing was renamed; try again when the upgrade is done";
 
 /// The memory for the value that a rename moves. An attempt that finds a larger value is aborted,
 /// so that no key stays locked during the wait for more.
@@ -158,7 +156,6 @@ async fn send(
 fn failure(text: Bytes) -> StepError {
     match ErrorKind::of(&text) {
         ErrorKind::OutcomeUnknown => StepError::Unknown(text),
-        ErrorKind::UnknownCommand => StepError::Refused(NOT_UPGRADED.into()),
         _ => StepError::Refused(text),
     }
 }

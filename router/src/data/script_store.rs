@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use resp::redis::{SCRIPT_DATABASE, store_script_command};
-use ring::Feature;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -34,14 +33,8 @@ pub(crate) async fn store_all(mut to_store: mpsc::Receiver<QueuedScript>, worker
 }
 
 async fn store(script: &QueuedScript, worker: &Rc<Worker>) {
-    if !worker.thread.supports_databases.get() {
-        return;
-    }
     let Some(_storing) = worker.thread.scripts.start_storing(script).await else { return };
     let Some(text) = worker.thread.scripts.text_of(&script.digest) else { return };
-    if scripting::is_long(&text) && !worker.thread.allows(Feature::LargeScripts) {
-        return;
-    }
     let reply = submit(SCRIPT_DATABASE, store_script_command(&text), worker).await;
     if !reply.as_deref().is_some_and(|reply| reply.starts_with(b"+")) {
         tracing::debug!(?reply, "cannot store a script in the cluster");

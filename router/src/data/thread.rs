@@ -7,9 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{
-    OwnDatabases, RepeatedScripts, Session, TOO_MANY_CLIENTS, User, limits_before_auth,
-};
+use resp::redis::{OwnDatabases, Session, TOO_MANY_CLIENTS, User, limits_before_auth};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::sync::watch;
@@ -56,9 +54,7 @@ pub(crate) struct Thread {
     pub(crate) shards: watch::Sender<Vec<ShardInfo>>,
     /// The hash function of the newest table, for database 0.
     pub(crate) key_hash: Cell<KeyHash>,
-    /// Whether all shards support databases other than 0, which older releases do not.
-    pub(crate) supports_databases: Cell<bool>,
-    /// The cluster version, which is presumed to be the newest until the first table arrives.
+    /// The cluster version, which is presumed to be the baseline until the first table arrives.
     pub(crate) version: Cell<ClusterVersion>,
     /// Whether the newest table says that the cluster is being restored.
     pub(crate) is_restoring: Cell<bool>,
@@ -99,8 +95,7 @@ impl Thread {
             routing_generation: Cell::new(0),
             shards: watch::Sender::default(),
             key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
-            supports_databases: Cell::new(true),
-            version: Cell::new(ClusterVersion::NEWEST),
+            version: Cell::new(ClusterVersion::BASELINE),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),
             client_list_turn: tokio::sync::Mutex::default(),
@@ -112,15 +107,6 @@ impl Thread {
     #[inline]
     pub(crate) const fn allows(&self, feature: Feature) -> bool {
         self.version.get().allows(feature)
-    }
-
-    /// How a transaction may repeat a script, given the releases that may run it.
-    pub(crate) fn repeated_scripts(&self) -> RepeatedScripts {
-        if self.allows(Feature::LargeScripts) {
-            RepeatedScripts::Referenced
-        } else {
-            RepeatedScripts::Expanded
-        }
     }
 
     /// The databases to which a client is confined, and whether it has private channels.
@@ -220,8 +206,7 @@ impl Thread {
 
     /// Counts a connection of a user who is logging in. An error says that the user has too many.
     pub(crate) fn register_login(&self, user: &User) -> Result<UserPermit, String> {
-        let limit = self.config.user_clients_max.of(user);
-        let limit = limit.filter(|_| self.allows(Feature::Isolation)).unwrap_or(usize::MAX);
+        let limit = self.config.user_clients_max.of(user).unwrap_or(usize::MAX);
         let name = &*user.name;
         self.router.user_clients.acquire(name, limit).ok_or_else(|| {
             self.counters.clients_refused.add(1);

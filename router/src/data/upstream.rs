@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use receipts::Session;
 use resp::redis::ScriptSource;
-use ring::{Feature, Point, RingRange};
-use router_protocol::{Header, Version, Welcome, digests};
+use ring::{Point, RingRange};
+use router_protocol::{Header, Welcome, digests};
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -197,22 +197,12 @@ impl Upstream {
         Ok(())
     }
 
-    /// Whether the shard takes lists of ranges and digests of scripts.
-    pub(crate) fn takes_compact_requests(&self) -> bool {
-        self.welcome.get().version >= Version::Compact
-    }
-
-    /// Whether the shard is connected, and takes reads with marks.
-    pub(crate) fn takes_marks(&self) -> bool {
-        self.connected.get() && self.welcome.get().version >= Version::Headers
-    }
-
     /// Replaces the scripts that the shard should know with their digests. The result must be sent
     /// next, with `has_digests`. Returns `None` if the frame should be sent in full.
     #[inline]
     pub(crate) fn abbreviate(&self, frame: &Bytes, pinned: Option<&ScriptSource>) -> Option<Bytes> {
         let is_short = pinned.is_none() && frame.len() < *digests::SCRIPT_BYTES.start();
-        if is_short || !self.takes_compact_requests() {
+        if is_short || !self.connected.get() {
             return None;
         }
         let mut sent = self.sent_scripts.borrow_mut();
@@ -235,8 +225,7 @@ impl Upstream {
         writes: bool,
         now: Instant,
     ) {
-        let version = self.welcome.get().version;
-        self.queue.borrow_mut().push_request((header, frame), version, Some(to), writes, now);
+        self.queue.borrow_mut().push_request((header, frame), Some(to), writes, now);
         self.wake();
     }
 
@@ -299,7 +288,7 @@ impl Upstream {
         }
         let queue = &mut *self.queue.borrow_mut();
         let is_ending = self.retired.get() || queue.is_leaving();
-        if !is_ending && self.thread.allows(Feature::Receipts) && queue.acknowledge(now) {
+        if !is_ending && queue.acknowledge(now) {
             self.wake();
         }
     }
@@ -366,7 +355,7 @@ impl Upstream {
         self.on_disconnected(None);
     }
 
-    fn on_connected(&self, connection: &ShardConnection, session: Option<Session>) {
+    fn on_connected(&self, connection: &ShardConnection, session: Session) {
         self.connected.set(true);
         self.queue.borrow_mut().on_connected(connection.n_calls, session);
         self.welcome.set(connection.welcome);
@@ -480,12 +469,6 @@ impl Upstream {
         // Replies may have been delivered before the input turned out to be malformed.
         self.flush_clients();
         connection.resolve(lost);
-    }
-
-    /// Encodes requests for a shard of this release, although none is connected.
-    #[cfg(feature = "testing")]
-    pub(crate) fn assume_newest_version(&self) {
-        self.welcome.set(Welcome { version: Version::NEWEST, ..Welcome::default() });
     }
 
     /// Passes all queued bytes to `socket` and marks them as written.

@@ -10,7 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use renaming::Rename;
 use resp::redis::{DiscoveryMode, InfoFields, Sampler, ServerInfo, TopicKind};
 use resp::{Command, Value};
-use ring::{ClusterVersion, Feature, Point, RangeSet, RingRange};
+use ring::{ClusterVersion, Point, RangeSet, RingRange};
 use router_protocol::Caller;
 use shard_api::Users;
 use tokio::sync::Notify;
@@ -122,16 +122,11 @@ impl Worker {
         Ref::map(self.table.borrow(), Arc::as_ref)
     }
 
-    /// The ranges that a shard claims, if all shards accept several ranges in one flush.
-    pub(crate) fn flushable_ranges(&self, index: ShardIndex) -> Option<RangeSet> {
-        let table = self.table.borrow();
+    /// The ranges that a shard claims.
+    pub(crate) fn claimed_ranges(&self, index: ShardIndex) -> RangeSet {
         let is_own =
             |owner: &Owner| matches!(owner, Owner::Claimed { shard, .. } if *shard == index);
-        table
-            .document
-            .as_ref()?
-            .allows(Feature::Summaries)
-            .then(|| table.owners.ranges_where(is_own))
+        self.table().owners.ranges_where(is_own)
     }
 
     /// Names a shard in an error, and says so if TLS keeps the router from reaching it.
@@ -155,13 +150,8 @@ impl Worker {
 
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
-        let document = table.document.as_ref();
-        let version = document.map_or(ClusterVersion::NEWEST, |ring| ring.version());
-        if self.thread.version.replace(version) != version {
-            // Makes the next tick recheck the logins and namespaces of the previous version.
-            self.users.take();
-        }
-        self.thread.supports_databases.set(!table.one_database);
+        let version = table.document.as_ref().map(|ring| ring.version());
+        self.thread.version.set(version.unwrap_or(ClusterVersion::BASELINE));
         self.thread.is_restoring.set(table.is_restoring);
         let max_value_bytes = ValueLimit::of(&self.thread.config).for_clients(&table);
         if self.thread.max_value_bytes.replace(max_value_bytes) != max_value_bytes {
@@ -371,15 +361,13 @@ impl Worker {
             vec![("tracking_clients", metrics.sum(|of| &of.tracking_clients).to_string())];
         stats.push(("tracking_total_items", metrics.sum(|of| &of.tracked_keys).to_string()));
         stats.push(("tracking_total_prefixes", metrics.sum(|of| &of.tracked_prefixes).to_string()));
-        let has_transactions =
-            table.document.as_ref().is_some_and(|ring| ring.allows(Feature::Transactions));
         let errors = totals.errors().filter(|(_, count)| *count > 0);
         let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
         let cluster = vec![
             ("ringkv_servers", table.shards.len().to_string()),
             ("ringkv_servers_connected", connected.to_string()),
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
-            ("ringkv_transactions_enabled", u8::from(has_transactions).to_string()),
+            ("ringkv_transactions_enabled", "1".to_owned()),
         ];
         let memory = vec![("mem_clients_normal", router.budget.bytes().to_string())];
         vec![

@@ -3,7 +3,6 @@
 use serde::Serialize;
 
 use super::{Facts, Kind, Problem, named};
-use crate::accounts::Premature;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -30,12 +29,8 @@ pub(crate) struct Credentials {
     pub(crate) has_tls_reload_failed: bool,
     pub(crate) has_users_reload_failed: bool,
     pub(crate) are_users_missing: bool,
-    /// The first line of the users file that the cluster version does not allow yet.
-    pub(crate) premature_users_line: Option<(usize, Premature)>,
     /// The names in the limits on connections under which nobody can log in.
     pub(crate) unknown_limited_users: Vec<String>,
-    /// Whether there are limits that the cluster version does not allow yet.
-    pub(crate) are_limits_premature: bool,
 }
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
@@ -62,35 +57,11 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
                       into the file.";
         problems.push(Problem::new(Kind::ReloadFailed, summary, remedy));
     }
-    if let Some((line, reason)) = facts.credentials.premature_users_line {
-        let summary = format!(
-            "The role on line {line} of the users file names databases, so its user cannot log in \
-             until the upgrade is finalized."
-        );
-        let remedy = match reason {
-            Premature::Role(_) => {
-                "Finalize the upgrade, or remove the databases from the role. The previous release \
-                 does not start with this file."
-            }
-            Premature::PrivateChannels(_) => facts.either(
-                "Its private channels need cluster version 0.5. Finalize the upgrade, or let all \
-                 users share the channels with --private-channels false.",
-                "Its private channels need cluster version 0.5. Finalize the upgrade, or let all \
-                 users share the channels by setting spec.router.privateChannels to false.",
-            ),
-        };
-        problems.push(Problem::new(Kind::ReloadFailed, summary, remedy));
-    }
     problems.extend(ignored_limits(facts));
     problems
 }
 
 fn ignored_limits(facts: &Facts<'_>) -> Option<Problem> {
-    if facts.credentials.are_limits_premature {
-        let summary = "The limits on users and databases do not apply yet.";
-        let remedy = "They need cluster version 0.5, so finalize the upgrade.";
-        return Some(Problem::new(Kind::LimitIgnored, summary, remedy));
-    }
     let users = named("user", facts.credentials.unknown_limited_users.iter().map(String::as_str))?;
     // The summary is shown without a login, and a mistyped name resembles a real one.
     let summary = "A limit on connections names a user who does not exist.";

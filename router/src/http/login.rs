@@ -27,11 +27,10 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
         let Some((name, password)) = login(request.headers()) else {
             return refuse("password required");
         };
-        let version = api.version();
-        let mut outcome = accounts.check(&name, &password, version);
+        let mut outcome = accounts.check(&name, &password);
         // Clients of the single password may send any name, even after users have been added.
         if outcome == PasswordCheck::Incorrect && name != DEFAULT_USER.as_bytes() {
-            outcome = accounts.check(DEFAULT_USER.as_bytes(), &password, version);
+            outcome = accounts.check(DEFAULT_USER.as_bytes(), &password);
         }
         match outcome {
             PasswordCheck::Correct(user) => user,

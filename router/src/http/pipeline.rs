@@ -53,7 +53,7 @@ pub(super) async fn post(
     })?;
     let left_ms = deadline_ms.unwrap_or(u64::MAX).saturating_sub(SystemClock::new().unix_ms());
     let deadline = Instant::now() + Duration::from_millis(left_ms).min(MAX_DURATION);
-    let value_limit = api.0.value_limit.for_restores(&api.0.tables.borrow());
+    let value_limit = api.0.value_limit.for_restores();
     // A value over a lowered limit should fail its own command rather than the whole request.
     let max_value_bytes = value_limit.max(Limits::default().max_bulk_bytes);
     let max_bytes = max_value_bytes + MAX_OVERHEAD_BYTES;
@@ -74,11 +74,6 @@ pub(super) async fn post(
         let detail = "the pipeline could not start before its deadline; nothing was applied";
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "deadline passed", detail)
     })??;
-    // A refused SELECT would let the commands after it run in the wrong database.
-    if api.0.tables.borrow().one_database {
-        let detail = "pipelines are available once every shard has been upgraded";
-        return Err(HttpError::new(StatusCode::CONFLICT, "shards too old", detail));
-    }
     let commands = decode(body, Limits::for_values(value_limit))?;
     let (sender, replies) = oneshot::channel();
     let pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);

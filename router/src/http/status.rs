@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rebalance::Status;
 use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, DiscoveryMode};
-use ring::{DatabaseSet, Feature};
+use ring::DatabaseSet;
 use router_protocol::MARKER_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -27,7 +27,6 @@ use super::routes::Routes;
 use super::transactions::TransactionStatus;
 use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError};
-use crate::UserLimits;
 use crate::console::databases;
 use crate::console::statistics::unreachable;
 use crate::health::{
@@ -207,7 +206,7 @@ impl From<rebalance::ChangeError> for HttpError {
 pub(super) fn transactions(api: &Api, rights: Rights) -> TransactionStatus {
     let mut activity = api.0.router.metrics.transactions.lock().clone();
     activity.contended_keys.retain(|key| rights.allows(key.name.database));
-    TransactionStatus::new(api.0.tables.borrow().document.as_deref(), activity)
+    TransactionStatus::new(activity)
 }
 
 /// Returns the most recent successful backup, whether a person or a Job made it.
@@ -273,9 +272,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
             are_users_missing: api.0.accounts.are_users_missing(),
-            premature_users_line: api.0.accounts.premature_line(api.version()),
             unknown_limited_users: api.0.accounts.unknown(api.0.user_clients_max.names()),
-            are_limits_premature: are_limits_premature(api),
         },
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),
@@ -310,16 +307,9 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
     problems
 }
 
-fn are_limits_premature(api: &Api) -> bool {
-    let has_limits =
-        api.0.user_clients_max != UserLimits::default() || !api.0.database_bytes_max.is_empty();
-    has_limits && !api.version().allows(Feature::Isolation)
-}
-
 fn full_databases(api: &Api) -> Vec<(u8, u64)> {
     let limits = &api.0.database_bytes_max;
-    let mut full = quotas::full_databases(limits, &api.statistics());
-    full.retain(|_| api.version().allows(Feature::Isolation));
+    let full = quotas::full_databases(limits, &api.statistics());
     limits.iter().filter(|(database, _)| full.iter().any(|it| it.database == *database)).collect()
 }
 

@@ -33,8 +33,7 @@ pub(super) async fn list(api: &Api, viewer: UserId, rights: Rights) -> Vec<UserS
         return Vec::new();
     }
     let deadline = Instant::now() + TIMEOUT;
-    let response =
-        api.0.router.peers.request_since_0_5(Request::Users, api.version(), deadline).await;
+    let response = api.0.router.peers.request(Request::Users, deadline).await;
     let mut names = api.0.accounts.names();
     let visible =
         response.users.into_iter().filter(|(id, _)| rights.role == Role::Admin || *id == viewer.0);

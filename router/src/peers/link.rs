@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use resp::Limits;
-use ring::{Feature, Point};
+use ring::Point;
 use router_protocol::feed::{self, Event, MAX_RELAYED_BYTES};
 use serde::{Deserialize, Serialize};
 use shell::backoff::Backoff;
@@ -51,9 +51,6 @@ enum Location {
 
 impl Location {
     fn of(table: &Table) -> Self {
-        if table.document.as_ref().is_some_and(|ring| !ring.allows(Feature::Redis74)) {
-            return Self::Unsupported;
-        }
         let shard = table.owners.get(Point::MIN).and_then(|owner| {
             let (Owner::Claimed { shard, .. } | Owner::Expected(shard)) = owner;
             table.shard(*shard).cloned()

@@ -62,7 +62,6 @@ pub(crate) struct Table {
     /// `None` before the first membership arrives.
     pub(crate) document: Option<Arc<RingDocument>>,
     pub(crate) ring_epoch: Epoch,
-    pub(crate) hash_tags: HashTags,
     pub(crate) colocated: DatabaseSet,
     /// Whether the cluster is being restored from a backup, and so must not serve clients.
     pub(crate) is_restoring: bool,
@@ -72,8 +71,6 @@ pub(crate) struct Table {
     pub(crate) admin_addresses: BTreeMap<String, String>,
     /// The owner of each range. Ranges without a known owner are absent.
     pub(crate) owners: RangeMap<Owner>,
-    /// Whether some shard runs an older release that supports only database 0.
-    pub(crate) one_database: bool,
     /// The largest value that suits every shard, in bytes.
     pub(crate) max_value_bytes: usize,
     /// The weakest replication of any owner, which therefore holds for every key.
@@ -141,13 +138,11 @@ impl Table {
             cluster_id: document.cluster.as_str().into(),
             document: Some(Arc::new(document.clone())),
             ring_epoch: document.epoch,
-            hash_tags: document.hash_tags(),
             colocated: newest_colocation(document, views),
             is_restoring: document.is_restoring(),
             shards,
             admin_addresses: admin_addresses.collect(),
             owners: owners.into_iter().collect(),
-            one_database: views.values().any(|view| !view.supports_databases),
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
             notifications: views.values().map(|view| view.notifications).max().unwrap_or_default(),
             documents: views.values().map(|view| view.documents).max().unwrap_or_default(),
@@ -166,7 +161,7 @@ impl Table {
 
     /// The hash function for the keys of database 0.
     pub(crate) const fn key_hash(&self) -> KeyHash {
-        KeyHash { hash_tags: self.hash_tags, colocated: self.colocated, database: 0 }
+        KeyHash { hash_tags: HashTags::On, colocated: self.colocated, database: 0 }
     }
 
     /// Whether the table has the same shard for all points. Stops at the first that differs.

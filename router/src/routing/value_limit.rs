@@ -1,6 +1,6 @@
 //! Pure. The router's limits on the size of a value; see [`shard_api::value_limit`].
 
-use shard_api::value_limit::highest;
+use shard_api::value_limit::MAX_BYTES;
 
 use super::table::Table;
 use crate::Config;
@@ -24,18 +24,16 @@ impl ValueLimit {
     /// The largest value that a client may write.
     pub(crate) fn for_clients(self, table: &Table) -> usize {
         match (self, &table.document) {
-            (Self::Adaptive(own), Some(ring)) => {
-                own.min(table.max_value_bytes).min(highest(ring.version()))
-            }
+            (Self::Adaptive(own), Some(_)) => own.min(table.max_value_bytes),
             (Self::Adaptive(own) | Self::Fixed(own), _) => own,
         }
     }
 
     /// The largest value in a restore, whose backup may be from a time with more memory.
-    pub(crate) fn for_restores(self, table: &Table) -> usize {
-        match (self, &table.document) {
-            (Self::Adaptive(_), Some(ring)) => highest(ring.version()),
-            (Self::Adaptive(own) | Self::Fixed(own), _) => own,
+    pub(crate) const fn for_restores(self) -> usize {
+        match self {
+            Self::Adaptive(_) => MAX_BYTES,
+            Self::Fixed(own) => own,
         }
     }
 }

@@ -73,13 +73,3 @@ fn a_user_at_the_limit_is_refused_and_disconnected_while_others_log_in() {
     until("the user has room again", || blog.call("AUTH shop pw") == "OK");
     log_in(&world, "blog");
 }
-
-#[test]
-fn the_limit_of_a_user_waits_for_the_finalization() {
-    let dir = TempDir::new().expect("a directory");
-    let world = World::start_without_receipts(1, |config| {
-        configure_users(config, &dir);
-        config.user_clients_max = "1".parse().expect("limits");
-    });
-    let _clients = [(); 3].map(|()| log_in(&world, "shop"));
-}

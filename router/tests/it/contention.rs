@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use router::{Config, Router};
-use router_protocol::{Hello, Version};
+use router_protocol::Hello;
 use store::RecordKey;
 use testkit::{Client, TIMEOUT, until};
 use transactions::{
@@ -164,12 +164,11 @@ impl Rival {
         let cluster = world.memberships.borrow().document.cluster.clone();
         let incarnation = shard.id.incarnation.to_string();
         let hello = Hello {
-            max_value_bytes: None,
+            max_value_bytes: usize::MAX,
             max_reply_bytes: None,
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: None,
-            version: Version::Compact,
         };
         let mut connection = Client::connect(shard.addresses.resp.port());
         connection.send_raw(hello.command().raw());

@@ -142,13 +142,3 @@ fn a_confined_user_selects_only_its_own_databases() {
     assert!(client.call("SELECT 0").starts_with("-NOPERM"));
     assert!(client.call("EXEC").starts_with("-EXECABORT"));
 }
-
-#[test]
-fn without_transactions_across_shards_a_transaction_uses_one_database() {
-    let world = World::start_without_transactions(1, |_| {});
-    let mut client = world.client();
-    assert_eq!(exec_then(&mut client, &["SELECT 1", "SET k 1"], "GET k"), ["[OK OK]", "1"]);
-    let [reply, value] = exec_then(&mut client, &["SET k 2", "SELECT 0", "SET k 3"], "GET k");
-    assert!(reply.starts_with("-CROSSSLOT a transaction can use several databases"), "{reply}");
-    assert_eq!(value, "1");
-}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ring::RingRange;
 use router::{Config, Router};
-use router_protocol::{Hello, Version, feed};
+use router_protocol::{Hello, feed};
 use shard_api::UsersFile;
 use tempfile::TempDir;
 use testkit::{Client, until};
@@ -111,12 +111,11 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
     let cluster = world.memberships.borrow().document.cluster.clone();
     let incarnation = world.shards[shard].shard.id.incarnation.to_string();
     let hello = Hello {
-        max_value_bytes: None,
+        max_value_bytes: usize::MAX,
         max_reply_bytes: None,
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,
-        version: Version::Transactions,
     };
     connection.send_raw(hello.command().raw());
     connection.value();
@@ -137,20 +136,6 @@ fn a_silent_router_is_left_out_of_the_list_and_fails_a_kill() {
     until("the caller is listed", || admin.call("CLIENT LIST").lines().count() == 1);
     let reply = admin.call("CLIENT KILL TYPE pubsub");
     assert!(reply.starts_with("-TRYAGAIN killed at least 0 clients"), "{reply}");
-}
-
-#[test]
-fn before_the_upgrade_a_router_reaches_only_its_own_clients() {
-    let world = World::start_without_transactions(1, |config| config.joins_relay = true);
-    let mut admin = world.client();
-    let mut other = world.client();
-    let id = other.call("CLIENT ID");
-    assert_eq!(admin.call("CLIENT LIST").lines().count(), 2);
-    assert_eq!(admin.call(&format!("CLIENT KILL ID {id}")), "1");
-    other.expect_closed();
-    for command in ["CLIENT KILL TYPE normal", "MONITOR"] {
-        assert!(admin.call(command).ends_with("finish the upgrade"), "{command}");
-    }
 }
 
 #[test]

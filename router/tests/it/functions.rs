@@ -231,14 +231,6 @@ fn libraries_move_with_their_range() {
 }
 
 #[test]
-fn functions_wait_for_the_upgrade() {
-    let world = World::start_without_transactions(1, |_| {});
-    for command in ["FUNCTION LIST", "FCALL f 0"] {
-        assert!(world.client().call(command).starts_with("-ERR functions are not available"));
-    }
-}
-
-#[test]
 fn a_transaction_answers_a_limited_number_of_infos() {
     let world = World::start(1);
     let mut client = world.client();

@@ -10,14 +10,14 @@ use crate::world::{World, key_in, part};
 
 #[test]
 fn errors_of_the_router_and_of_shards_are_counted_once_by_code() {
-    let world = World::start_without_transactions(2, |_| {});
+    let world = World::start(2);
     let mut client = world.client();
-    for command in ["SET a x", "HGET a b", "INCR a", "NONSENSE", "SUNION a b", "GET a"] {
+    for command in ["SET a x", "HGET a b", "INCR a", "NONSENSE", "EVALSHA 0 0", "GET a"] {
         client.call(command);
     }
     let metrics = world.get("/metrics").body;
     let info = client.call("INFO");
-    for (code, count) in [("WRONGTYPE", 1), ("ERR", 2), ("CROSSSLOT", 1)] {
+    for (code, count) in [("WRONGTYPE", 1), ("ERR", 2), ("NOSCRIPT", 1)] {
         let sample = format!("ringkv_router_error_replies_total{{code=\"{code}\"}} {count}\n");
         assert!(metrics.contains(&sample), "{sample} in {metrics}");
         assert!(info.contains(&format!("errorstat_{code}:count={count}\r\n")), "{info}");

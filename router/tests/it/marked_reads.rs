@@ -92,18 +92,3 @@ fn a_read_that_loses_a_part_becomes_a_transaction_and_keeps_its_place() {
         assert!(count(&world.shards[0], "RINGKV.TXN LOCK") > n_locks, "{cut:?}");
     }
 }
-
-#[test]
-fn a_shard_of_an_older_release_gets_no_mark() {
-    let (world, mut client) = start();
-    let n_parts = count(&world.shards[1], PART);
-    world.shards[1].state().is_old_release = true;
-    world.shards[1].cut_at(PART, Cut::Bye);
-    let get = format!("GET {}", two_keys()[1]);
-    for _ in 0..3 {
-        assert_eq!(client.call(&read()), "[old old]");
-        // This waits for the new connection.
-        assert_eq!(client.call(&get), "old");
-    }
-    assert_eq!(count(&world.shards[1], PART), n_parts);
-}

@@ -111,13 +111,12 @@ fn a_connection_carries_the_text_of_a_script_once() {
     client.expect(["1", "2", "OK", "OK", "QUEUED", "QUEUED", "[1 2]"]);
     assert_eq!(take_texts(&world), 1);
 
-    // The shard is rolled back while digests are on their way.
-    world.shards[0].state().is_old_release = true;
+    // The shard restarts while digests are on their way.
     world.shards[0].cut_at("RINGKV.SCRIPTS", Cut::Bye);
     for expected in ["3", "4", "5"] {
         assert_eq!(client.call(&by_digest), expected);
     }
-    assert_eq!(take_texts(&world), 3);
+    assert_eq!(take_texts(&world), 1);
 }
 
 #[test]
@@ -179,7 +178,7 @@ fn a_transaction_calls_a_script_many_times_in_one_slot_or_across_shards() {
 }
 
 #[test]
-fn a_script_over_64_kib_is_stored_from_cluster_version_0_5() {
+fn a_script_over_64_kib_is_stored() {
     let text = long_script(0) + &"x".repeat(60_000);
     let world = World::start(2);
     let mut client = world.client();
@@ -188,10 +187,6 @@ fn a_script_over_64_kib_is_stored_from_cluster_version_0_5() {
     assert!(client.call(&format!("SCRIPT SHOW {sha}")) == text);
     let reply = client.call_with(&["SCRIPT", "LOAD", &format!("+{text}")]);
     assert!(reply.contains("Error compiling script"), "{reply}");
-
-    let world = World::start_without_receipts(1, |_| {});
-    let reply = world.client().call_with(&["SCRIPT", "LOAD", &text]);
-    assert!(reply.contains("--cluster-version to 0.5"), "{reply}");
 }
 
 #[test]

@@ -233,16 +233,3 @@ fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
     assert!(refused.starts_with('-') && refused.contains("may read at most"), "{refused}");
     assert_eq!(client.call(&format!("GET {far}")), "1");
 }
-
-#[test]
-fn a_cluster_without_transactions_names_the_remedy() {
-    let world = World::start_without_transactions(2, |_| {});
-    let mut client = world.client();
-    for command in ["SUNION a b", "BLPOP a b 0", "EVAL return 2 a b", "SORT a BY w*"] {
-        let reply = client.call(command);
-        assert!(reply.starts_with("-CROSSSLOT") && reply.contains("upgrade all shards"), "{reply}");
-    }
-    client.send_all(["MSET a 1 b 2", "RENAME a b", "MGET a b"]);
-    client.expect(["OK", "OK", "[nil 1]"]);
-    assert_eq!(count(&world, "RINGKV.TXN"), 0);
-}

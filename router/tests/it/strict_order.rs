@@ -16,15 +16,14 @@ fn n_steps(world: &World) -> usize {
 #[test]
 fn a_command_waits_for_an_earlier_one_on_another_shard() {
     let [near, far] = two_keys();
-    for world in [World::start(2), World::start_without_transactions(2, |_| {})] {
-        let mut client = world.client();
-        world.shards[0].hold(true);
-        client.send_all([format!("SET {near} 1"), format!("INCR {far}")]);
-        until("the first command is delayed", || world.shards[0].state().held > 0);
-        assert_eq!(world.client().call(&format!("INCR {far}")), "1");
-        world.shards[0].hold(false);
-        client.expect(["OK", "2"]);
-    }
+    let world = World::start(2);
+    let mut client = world.client();
+    world.shards[0].hold(true);
+    client.send_all([format!("SET {near} 1"), format!("INCR {far}")]);
+    until("the first command is delayed", || world.shards[0].state().held > 0);
+    assert_eq!(world.client().call(&format!("INCR {far}")), "1");
+    world.shards[0].hold(false);
+    client.expect(["OK", "2"]);
 }
 
 #[test]

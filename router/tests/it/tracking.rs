@@ -37,15 +37,6 @@ fn prefixes_count_toward_the_memory_budget() {
 }
 
 #[test]
-fn tracking_and_notifications_wait_for_the_upgrade() {
-    let world = World::start_without_transactions(1, |_| {});
-    for command in ["CLIENT TRACKING ON", "CONFIG SET notify-keyspace-events KEA"] {
-        let reply = world.client().call(command);
-        assert!(reply.ends_with("finish the upgrade"), "{reply}");
-    }
-}
-
-#[test]
 fn the_undeclared_keys_of_a_cached_script_are_tracked() {
     let world = World::start(2);
     world.bypass_proxies();

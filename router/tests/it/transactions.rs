@@ -14,20 +14,6 @@ fn a_single_key_transaction_is_sent_as_one_command() {
 }
 
 #[test]
-fn a_split_transaction_requires_independent_commands() {
-    let world = World::start_without_transactions(2, |_| {});
-    let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
-    let mut client = world.client();
-    let (set, get) = (format!("MSET {near} 1 {far} 2"), format!("MGET {far} {near}"));
-    client.send_all(["MULTI", &set, &get, &format!("DEL {near} {far}"), "EXEC"]);
-    client.expect(["OK", "QUEUED", "QUEUED", "QUEUED", "[OK [2 1] 2]"]);
-    client.send_all(["MULTI", &format!("SET {near} 1"), &format!("APPEND {far} 2"), "EXEC"]);
-    client.expect(["OK", "QUEUED", "QUEUED"]);
-    assert!(client.reply().starts_with("-CROSSSLOT APPEND in a transaction"));
-    assert_eq!(client.call(&format!("MGET {near} {far}")), "[nil nil]");
-}
-
-#[test]
 fn a_watched_key_is_still_checked_after_a_handoff() {
     let world = World::start(2);
     let range = part(0, 2);
@@ -60,7 +46,7 @@ fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
 #[test]
 fn no_part_of_a_transaction_is_sent_while_one_of_its_keys_has_to_wait() {
     let wait = std::time::Duration::from_millis(100);
-    let world = World::start_without_transactions(1, |config| config.retry_timeout = wait);
+    let world = World::start_with(1, |config| config.retry_timeout = wait);
     let (held, free) = (part(0, 2), part(1, 2));
     world.shards[0].freeze(held, true);
     let mut client = world.client();

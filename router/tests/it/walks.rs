@@ -99,7 +99,7 @@ fn limits_and_failures_end_a_walk_with_a_clear_error() {
 }
 
 #[test]
-fn a_shard_is_asked_once_for_all_its_ranges_unless_it_runs_an_older_release() {
+fn a_shard_is_asked_once_for_all_its_ranges() {
     let world = World::start(2);
     let mut client = world.client();
     let keys = fill(&mut client);
@@ -111,11 +111,6 @@ fn a_shard_is_asked_once_for_all_its_ranges_unless_it_runs_an_older_release() {
         shard.executed().iter().filter_map(|it| it.split(' ').next()).collect::<Vec<_>>().join(" ")
     };
     testkit::until("the router knows the new ranges", || requests() == "RINGKV.LIST");
-    shard.state().is_old_release = true;
-    shard.cut_at("RINGKV.LIST", Cut::Bye);
-    for _ in 0..2 {
-        assert_eq!(requests(), "RINGKV.COUNT RINGKV.COUNT");
-    }
     for end in ["", "7", "17"] {
         let mut found = list(&mut client, &format!("SCAN COUNT 2 MATCH *{end}"));
         found.sort();

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
-use ring::{ClusterVersion, Feature, Point, RingRange};
+use ring::{ClusterVersion, Point, RingRange};
 use router::{Config, PipelineOrder, Router, Source, ThreadUse};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
@@ -82,23 +82,17 @@ impl World {
         Self::start_in(ClusterVersion::NEWEST, shard_count, configure)
     }
 
-    /// Starts a cluster whose ring format does not allow transactions across shards.
-    pub(crate) fn start_without_transactions(
-        shard_count: usize,
-        configure: impl FnOnce(&mut Config),
-    ) -> Self {
-        Self::start_in(Feature::Summaries.version(), shard_count, configure)
-    }
-
-    /// Starts a cluster that can still be rolled back to a release without receipts.
+    /// Starts a cluster whose shards cannot say what became of a lost write.
     pub(crate) fn start_without_receipts(
         shard_count: usize,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
-        Self::start_in(ClusterVersion::V0_4, shard_count, configure)
+        let world = Self::start_with(shard_count, configure);
+        world.shards.iter().for_each(|shard| shard.state().loses_receipts = true);
+        world
     }
 
-    fn start_in(
+    pub(crate) fn start_in(
         version: ClusterVersion,
         shard_count: usize,
         configure: impl FnOnce(&mut Config),

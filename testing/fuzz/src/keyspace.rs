@@ -8,7 +8,7 @@ use commands::{CommandError, Context, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
-use ring::{ClusterVersion, PageRange};
+use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use crate::rdb_input::with_checksum;
@@ -148,10 +148,6 @@ impl Keyspace for Records {
     fn new_generation(&mut self) -> u64 {
         self.counter += 1;
         self.counter
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        ClusterVersion::NEWEST
     }
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {

@@ -154,10 +154,6 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Bug::ScriptChecksFirstKey],
         &[Unit("kvnode", "a_frozen_key_holds_clients_and_rejects_routers")],
     ),
-    (
-        &[Bug::ServeMovingTags],
-        &[Unit("kvnode", "migrated_keys_are_served_before_and_after_the_move")],
-    ),
     (&[Bug::NonAtomicWrites], &[Unit("kvnode", "a_transaction_is_atomic")]),
     (
         &[Bug::LimitKeepsWrites],

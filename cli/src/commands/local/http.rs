@@ -55,7 +55,7 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
         .route("/replica-ports", post(replica_ports))
         .route("/accept-data-loss", post(accept_data_loss))
         .route("/accept-lost-replicas", post(accept_lost_replicas))
-        .route("/hash-tags", post(add_hash_tags))
+        .route("/hash-tags", post(confirm_hash_tags))
         .route("/add-server", post(add_shard))
         .route("/remove-server", post(remove_shard))
         .fallback(async || {
@@ -284,8 +284,8 @@ async fn accept_lost_replicas(
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-async fn add_hash_tags(State(api): State<Api>) -> ApiResult<Accepted> {
-    api.coordinator.add_hash_tags();
+/// Every cluster that serves clients has hash tags.
+async fn confirm_hash_tags() -> ApiResult<Accepted> {
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 

@@ -61,8 +61,6 @@ pub(super) struct RunOptions {
     pub(super) certificates: Certificates,
     /// Whether the router and the hosts run in this process or in child processes.
     pub(super) mode: ProcessMode,
-    /// Whether a new cluster is created with hash tags.
-    pub(super) hash_tags: bool,
     /// How long a replica may be missing before it is replaced on another host.
     pub(super) replace_after: Duration,
     pub(super) upgrade: UpgradeFile,
@@ -164,9 +162,8 @@ fn coordinator_config(cluster: &ClusterFile, options: &RunOptions) -> Coordinato
         colocated: Some(cluster.colocated_databases),
         max_bytes_per_second: cluster.max_bytes_per_second,
         auto_balance: cluster.balancing.auto(),
-        hash_tags: options.hash_tags,
         initial_version: pinned.unwrap_or(ClusterVersion::NEWEST),
-        // An upgrade that has no window must not wait for the first observation.
+        // A migration has no window, and must not wait for the first observation.
         max_version: match options.is_rolled_out() {
             true => ClusterVersion::BASELINE,
             false => ClusterVersion::default(),

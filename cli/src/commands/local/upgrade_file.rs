@@ -1,5 +1,5 @@
 //! Pure. The format of DIR/upgrade.json, which holds the pinned cluster version and the state of
-//! the rollback window. They are not in cluster.json, from which release 0.3.0 would erase them.
+//! the rollback window.
 
 use std::str::FromStr;
 
@@ -73,6 +73,26 @@ impl UpgradeFile {
         Self::new(pinned, record, term.unwrap_or_default())
     }
 
+    /// Fails if the pin rules out the migration without which this release serves no clients.
+    pub(super) fn check_consent(&self, document: Option<&RingDocument>) -> Result<(), String> {
+        let baseline = ClusterVersion::BASELINE;
+        let Some(pinned) = self.pinned().filter(|pinned| *pinned < baseline) else { return Ok(()) };
+        let remedy = match document.map(RingDocument::version) {
+            Some(current) if current >= baseline => return Ok(()),
+            Some(current) => format!(
+                "nothing was changed; keep using the previous release, or make a backup and start \
+                 with --cluster-version {baseline}, which migrates the data and rules out a \
+                 rollback to {}",
+                current.oldest_release()
+            ),
+            None => format!("start with --cluster-version {baseline} or auto"),
+        };
+        Err(format!(
+            "the cluster version is pinned to {pinned}, but this release serves only {baseline} \
+             and later; {remedy}"
+        ))
+    }
+
     pub(super) const fn pinned(&self) -> Option<ClusterVersion> {
         self.cluster_version.0
     }
@@ -120,7 +140,7 @@ mod tests {
     fn an_invalid_pin_lists_the_choices() {
         assert_eq!(
             "0.3.0".parse::<Pin>().unwrap_err(),
-            "use one of 0.3, 0.4, 0.5, or auto to remove the pin"
+            "use 0.5 or 0.6, or auto to remove the pin"
         );
     }
 }

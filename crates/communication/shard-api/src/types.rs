@@ -10,7 +10,6 @@ mod profile;
 mod replica;
 mod snapshot;
 mod tag_migration;
-mod version;
 
 use std::collections::BTreeMap;
 
@@ -53,7 +52,7 @@ pub struct ShardState {
     #[serde(default = "first_ring_format")]
     pub ring_format: u32,
     /// The cluster version in the persisted ring document.
-    #[serde(flatten, with = "version")]
+    #[serde(default, rename = "cluster_version")]
     pub version: ClusterVersion,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.

@@ -3,22 +3,15 @@
 //! Each router tells the shards what its memory allows. Each shard reports the lowest of those
 //! limits and its own, and each router applies the lowest that any shard reports.
 
-use ring::ClusterVersion;
-
 const MIB: usize = 1 << 20;
-/// The limit however little memory there is, and that of releases up to 0.3.0.
+/// The limit however little memory there is.
 pub const MIN_BYTES: usize = 16 * MIB;
-/// The limit with ample memory.
+/// The limit with ample memory. Values up to it can be restored.
 pub const MAX_BYTES: usize = 64 * MIB;
 
 /// The limit for a process that has room for a value of `n_bytes`, in whole mebibytes.
 pub fn within(n_bytes: usize) -> usize {
     (n_bytes / MIB * MIB).clamp(MIN_BYTES, MAX_BYTES)
-}
-
-/// The highest limit that a cluster may have had, in bytes. Values up to it can be restored.
-pub fn highest(version: ClusterVersion) -> usize {
-    if version >= ClusterVersion::V0_4 { MAX_BYTES } else { MIN_BYTES }
 }
 
 /// The limit that suits all these processes, in bytes. Earlier releases report `None`.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ring::{
-    Feature, MAX_CHOSEN_TOKENS, Placement, Point, RangeMap, RingDocument, RingRange, SLOTS,
+    ClusterVersion, MAX_CHOSEN_TOKENS, Placement, Point, RangeMap, RingDocument, RingRange, SLOTS,
 };
 
 use crate::space::Space;
@@ -77,7 +77,7 @@ pub(crate) enum Shares {
 pub(crate) fn check_supported(document: &RingDocument) -> Result<(), ChangeError> {
     match document.placement {
         Placement::Classic => Err(ChangeError::ClassicPlacement),
-        Placement::Balanced if document.allows(Feature::ChosenTokens) => Ok(()),
+        Placement::Balanced if document.version() >= ClusterVersion::V0_3 => Ok(()),
         Placement::Balanced => Err(ChangeError::OlderRing),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Shard};
-use ring::{ClusterVersion, DocumentError, Feature, HashTags, Mode, Move, Ring, RingDocument};
+use ring::{ClusterVersion, DocumentError, Mode, Move, Ring, RingDocument};
 use shard_api::{Count, ShardState};
 
 use crate::action::Plan;
@@ -66,44 +66,36 @@ pub(crate) fn desired_document(
     if !waiting.is_empty() {
         return Err(waiting);
     }
-    let next = with_members(next, &desired.members, observed).map_err(to_reasons)?;
+    let mut next = with_members(next, &desired.members, observed).map_err(to_reasons)?;
     // The hash tag migration starts only when no other change is pending.
-    if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
-        return Ok((next != *document).then_some(next));
+    if next == *document && may_upgrade_to(ClusterVersion::BASELINE, document, desired, observed) {
+        next = document.with_hash_tags().map_err(to_reasons)?;
     }
-    let outdated = observed.states.values().filter(|state| !knows(state, Mode::Migrating));
-    let outdated: Vec<String> = outdated
-        .map(|state| {
-            format!(
-                "{} runs a version that does not support hash tags; upgrade it",
-                state.shard.name
-            )
-        })
-        .collect();
-    if outdated.is_empty() {
-        document.with_hash_tags().map(Some).map_err(to_reasons)
-    } else {
-        Err(outdated)
-    }
+    Ok((next != *document).then_some(next))
 }
 
-/// Whether a shard can read any document in this mode.
-fn knows(state: &ShardState, mode: Mode) -> bool {
-    state.ring_format >= mode.format(ClusterVersion::V0_1)
-}
-
-/// Returns the next cluster version, if it is desired and every shard supports it.
+/// Returns the next cluster version, if it is due. A restore needs the baseline, but no more.
 fn next_version(
     document: &RingDocument,
     desired: &DesiredState,
     observed: &Observed,
 ) -> Option<ClusterVersion> {
     let next = document.version().next()?;
-    let is_due = document.mode() == Mode::Serving
-        && next <= desired.max_version
-        && next <= observed.versions()?.supported
-        && document.listed().all(|member| observed.states.contains_key(&member.name));
-    is_due.then_some(next)
+    let is_ready = document.mode() == Mode::Serving
+        || document.is_restoring() && next == ClusterVersion::BASELINE;
+    (is_ready && may_upgrade_to(next, document, desired, observed)).then_some(next)
+}
+
+/// Whether the version is desired, and every shard supports it.
+fn may_upgrade_to(
+    version: ClusterVersion,
+    document: &RingDocument,
+    desired: &DesiredState,
+    observed: &Observed,
+) -> bool {
+    version <= desired.max_version
+        && observed.versions().is_some_and(|versions| version <= versions.supported)
+        && document.listed().all(|member| observed.states.contains_key(&member.name))
 }
 
 /// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
@@ -210,9 +202,6 @@ pub(crate) fn first_document(
     let mut waiting = Vec::new();
     for name in members {
         match observed.states.get(name) {
-            Some(state) if config.restoring && !knows(state, Mode::Restoring) => {
-                waiting.push(format!("{name} runs a version that cannot be restored; upgrade it"));
-            }
             Some(state) => found.push((name, state.shard.incarnation.to_string())),
             None => waiting.push(format!("waiting for {name} before creating the ring")),
         }
@@ -221,23 +210,20 @@ pub(crate) fn first_document(
         return Err(waiting);
     }
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
-    let readable = observed.readable_format();
     let mode = if config.restoring { Mode::Restoring } else { Mode::Serving };
-    let newest = ClusterVersion::all().rfind(|version| {
-        *version <= config.initial_version && Some(mode.format(*version)) <= readable
-    });
-    let tagged = newest.filter(|_| config.hash_tags || config.restoring);
+    let supported = observed.versions().map(|versions| versions.supported).unwrap_or_default();
+    let version = config.initial_version.min(supported);
     let mut document = RingDocument::bootstrap_at(
-        tagged.unwrap_or_default(),
-        if tagged.is_some() { mode } else { Mode::Untagged },
+        version,
+        mode,
         &config.cluster_id.to_string(),
         config.placement,
         config.virtual_nodes,
         members,
     )
     .map_err(|error| vec![error.to_string()])?;
-    document.initial_version = tagged.filter(|version| *version >= ClusterVersion::V0_4);
-    if document.allows(Feature::Collections) {
+    document.initial_version = Some(version).filter(|version| *version >= ClusterVersion::V0_4);
+    if version >= ClusterVersion::V0_2 {
         document.colocated_databases = config.colocated.unwrap_or_default();
     }
     Ok(document)

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ring::{DatabaseSet, Feature, HashTags, RingDocument, colocated_slot};
+use ring::{ClusterVersion, DatabaseSet, RingDocument, colocated_slot};
 
 use crate::status::ColocatedDatabase;
 use crate::view::{Observed, View};
@@ -57,14 +57,8 @@ impl Colocation<'_> {
 
     /// Explains why the ring cannot colocate databases at all, if it cannot.
     pub(crate) fn obstacle(self) -> Option<&'static str> {
-        match self.document.hash_tags() {
-            _ if self.document.allows(Feature::Collections) => None,
-            HashTags::On => Some("not all shards and routers support it yet; finish the upgrade"),
-            HashTags::Off | HashTags::Migrating(_) => Some(
-                "hash tags are off; turn them on with `ringkv hash-tags`, or with hashTags in the \
-                 KvCluster, and wait for the migration",
-            ),
-        }
+        (self.document.version() < ClusterVersion::V0_2)
+            .then_some("the cluster has not been migrated yet; finish the upgrade")
     }
 
     /// Explains why a database keeps its placement. Without a `cause`, it is not empty.

@@ -32,11 +32,9 @@ pub struct CoordinatorConfig {
     pub placement: Placement,
     /// The number of tokens per member. Used only when the ring is created.
     pub virtual_nodes: u16,
-    /// Whether the ring is created with hash tags. If not, it uses the oldest document format.
-    pub hash_tags: bool,
     /// Whether the ring is created for a restore, so that routers serve no clients until
-    /// [`Coordinator::finish_restore`](crate::Coordinator::finish_restore). Such a ring always has
-    /// hash tags. Has no effect on a ring that is loaded, or rebuilt from the shards' records.
+    /// [`Coordinator::finish_restore`](crate::Coordinator::finish_restore). Has no effect on a
+    /// ring that is loaded, or rebuilt from the shards' records.
     pub restoring: bool,
     /// The databases to colocate, or `None` to keep those of the ring, until
     /// [`Coordinator::set_colocated`](crate::Coordinator::set_colocated) is called.
@@ -45,7 +43,7 @@ pub struct CoordinatorConfig {
     pub initial_version: ClusterVersion,
     /// The cluster version to upgrade to, until
     /// [`Coordinator::set_max_version`](crate::Coordinator::set_max_version) is called. The default
-    /// allows no upgrade.
+    /// allows no upgrade. From the baseline on, an older cluster is migrated.
     pub max_version: ClusterVersion,
     /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
@@ -77,7 +75,6 @@ impl CoordinatorConfig {
             name_prefix: "kv".to_owned(),
             placement: Placement::default(),
             virtual_nodes: DEFAULT_VIRTUAL_NODES,
-            hash_tags: true,
             restoring: false,
             colocated: None,
             initial_version: ClusterVersion::NEWEST,

@@ -141,12 +141,6 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Enables hash tags on a ring that was created without them, which migrates tagged keys to
-    /// their tags' slots. Does nothing if hash tags are already enabled.
-    pub fn add_hash_tags(&self) {
-        self.shared.update_desired(|desired| desired.hash_tags = true);
-    }
-
     /// Requests that exactly these databases are colocated. Each changes only once it is empty;
     /// until then, [`Status::colocation_refusals`] explains why it has not. `None` withdraws any
     /// request.

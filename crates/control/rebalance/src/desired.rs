@@ -20,8 +20,6 @@ pub struct DesiredState {
     pub accepted_losses: BTreeSet<Shard>,
     /// The number of shards to which a scale-in may go although it leaves a volume almost full.
     pub forced_shard_count: Option<usize>,
-    /// Whether to enable hash tags on a ring that lacks them.
-    pub hash_tags: bool,
     /// Whether the restore that the ring was created for has finished.
     pub is_restored: bool,
     /// The databases to colocate. `None` keeps those of the ring.
@@ -125,8 +123,8 @@ impl DesiredState {
 
     /// Whether both desired states ask for the same result, ignoring shards that are still leaving.
     pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
-        (&self.members, &self.accepted_losses, self.hash_tags, self.colocated)
-            == (&other.members, &other.accepted_losses, other.hash_tags, other.colocated)
+        (&self.members, &self.accepted_losses, self.colocated)
+            == (&other.members, &other.accepted_losses, other.colocated)
             && self.balance_request == other.balance_request
     }
 

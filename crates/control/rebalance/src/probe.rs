@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ring::{DatabaseSet, Feature, Point};
+use ring::{ClusterVersion, DatabaseSet, Point};
 use shard_api::TagStep;
 use shell::clock::Clock as _;
 
@@ -25,7 +25,8 @@ impl<S: RingStore> Driver<S> {
     /// Takes the next step towards the desired colocation, and returns whether there was one. The
     /// cluster must have converged.
     pub(crate) async fn colocate(&mut self) -> Result<bool, Vec<String>> {
-        let Some(document) = self.document.clone().filter(|ring| ring.allows(Feature::Collections))
+        let Some(document) =
+            self.document.clone().filter(|ring| ring.version() >= ClusterVersion::V0_2)
         else {
             return Ok(false);
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use ring::{Feature, RangeMap, RingDocument};
+use ring::{ClusterVersion, RangeMap, RingDocument};
 use shard_api::ShardClient;
 
 use crate::balance::Measurement;
@@ -25,7 +25,7 @@ pub(crate) async fn measure(
         return Ok(None);
     };
     let view = View::new(document, observed);
-    if !document.allows(Feature::ChosenTokens) || !view.unowned().is_empty() {
+    if document.version() < ClusterVersion::V0_3 || !view.unowned().is_empty() {
         return Ok(None);
     }
     let owners = view.shards.iter().filter(|state| !state.owned.is_empty());

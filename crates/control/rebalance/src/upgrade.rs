@@ -173,9 +173,12 @@ impl RollbackWindow {
         let has_started = input.is_rolled_out && input.shards.is_some();
         let healthy_seconds = self.record.healthy_seconds;
         match input.pinned {
+            Some(pinned) if pinned.max(current) < ClusterVersion::BASELINE => {
+                UpgradeStage::NeedsConsent
+            }
+            _ if current < ClusterVersion::BASELINE => UpgradeStage::Migrating,
             Some(pinned) if pinned < current => UpgradeStage::PinIgnored,
             _ if current == ClusterVersion::NEWEST => UpgradeStage::Finalized,
-            _ if !input.document.mode().has_hash_tags() => UpgradeStage::NeedsHashTags,
             _ if input.cannot_finalize() => UpgradeStage::AwaitingRollout,
             _ if self.record.is_finalizing => UpgradeStage::Finalizing,
             Some(pinned) if pinned > current => UpgradeStage::AwaitingRollout,
@@ -190,7 +193,7 @@ impl RollbackWindow {
     fn describe(&self, stage: UpgradeStage, version: ClusterVersion) -> String {
         let PinInstructions { pin, unpin } = self.instructions;
         let release = version.oldest_release();
-        let newest = ClusterVersion::NEWEST;
+        let (baseline, newest) = (ClusterVersion::BASELINE, ClusterVersion::NEWEST);
         match stage {
             UpgradeStage::Finalized | UpgradeStage::Unknown => {
                 format!("finalized, so the data needs release {release} or later")
@@ -199,13 +202,14 @@ impl RollbackWindow {
                 "the data needs release {release} or later, and a pin cannot lower the version; \
                  to remove the pin, {unpin}"
             ),
-            UpgradeStage::NeedsHashTags => "later versions need hash tags; turn them on with \
-                `ringkv hash-tags`, or with hashTags in the KvCluster"
-                .to_owned(),
-            UpgradeStage::AwaitingRollout if version < ClusterVersion::BASELINE => {
-                "the formats change once every shard and router is upgraded and reachable"
-                    .to_owned()
-            }
+            UpgradeStage::NeedsConsent => format!(
+                "this release serves only version {baseline} and later; to migrate the data, which \
+                 rules out a rollback to {release}, {pin} {baseline}"
+            ),
+            UpgradeStage::Migrating => format!(
+                "the data is being migrated to version {baseline}, which needs every shard to be \
+                 upgraded and reachable; do not roll back"
+            ),
             UpgradeStage::AwaitingRollout => format!(
                 "release {release} can read the data; not every shard and router runs a release \
                  with version {newest} yet"

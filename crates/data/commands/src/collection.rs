@@ -20,7 +20,7 @@ use std::ops::{ControlFlow, Range};
 
 use btree::{PageNo, PageSource, Tree};
 use bytes::Bytes;
-use ring::{Feature, PageRange};
+use ring::PageRange;
 use store::{Kind, OWNER_EXPIRY_MS, OWNER_PAGE, RecordKey};
 
 use super::{CommandError, Context, Entry, Keyspace, Value};
@@ -37,10 +37,6 @@ pub use relocate::{
     MAX_COPIED_BYTES, Part, append_part, copy, flatten, read_part, relocate, store_flat,
 };
 pub use work::{MAX_BYTES_READ, MAX_ELEMENTS, MAX_LOOKUPS, Work};
-
-const NOT_SUPPORTED: &str = "ERR lists, sets, sorted sets, streams and hashes over 1 MiB need hash \
-    tags, and every shard and replica on this version; finish the upgrade, and turn on hash tags \
-    with `ringkv hash-tags` or with hashTags in the KvCluster";
 
 /// A collection that a command is working on. Reads and insertions count towards the command's
 /// [`Work`], and fail at the limits of that. Removals do not. Any of them fails if a page cannot be
@@ -341,9 +337,6 @@ impl Collection {
     /// Writes the changed pages that the stored head does not reach, to free their memory.
     #[cold]
     fn spill(&mut self, keyspace: &mut dyn Keyspace) -> Result<(), CommandError> {
-        if !keyspace.cluster_version().allows(Feature::Collections) {
-            return Err(CommandError::limit(NOT_SUPPORTED));
-        }
         let pages = self.head.tree.spill();
         if pages.is_empty() {
             return Ok(());
@@ -395,9 +388,6 @@ impl Collection {
     fn write(self, keyspace: &mut dyn Keyspace) -> Result<Option<PageRange>, CommandError> {
         let Self { key, kind, expiry_ms, mut head, has_owner_page, .. } = self;
         let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
-        if !is_deleted && !keyspace.cluster_version().allows(Feature::Collections) {
-            return Err(CommandError::limit(NOT_SUPPORTED));
-        }
         head.tree.split_root()?;
         let has_pages = head.tree.has_pages();
         let is_new = has_pages && head.generation == 0;

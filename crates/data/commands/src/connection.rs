@@ -10,7 +10,7 @@ use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
-use router_protocol::{Caller, Header, Version};
+use router_protocol::{Caller, Header};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
 /// in which a command waits for a lock takes one.
@@ -23,8 +23,6 @@ pub struct Session {
     pub client: ClientSession,
     /// Whether the peer is a router. A router's command that cannot run yet is rejected, not held.
     pub is_router: bool,
-    /// The protocol that the router has negotiated. It is the first one for any other peer.
-    pub version: Version,
     /// The largest reply that the router can pass on, in bytes. Other peers have no such limit.
     pub max_reply_bytes: usize,
     /// The session under which that router's writes get receipts, once it has opened one.
@@ -37,8 +35,6 @@ pub struct Session {
     pub header: Option<Header>,
     /// Whether a request without a header may use the JSON commands.
     has_documents: bool,
-    /// The reply encoding, if the peer is a router.
-    router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
     blocked_ranges: RangeSet,
     /// An upper bound on the arrival time of the buffered commands, set only while the leader has
@@ -52,14 +48,12 @@ impl Session {
         Self {
             client,
             is_router: false,
-            version: Version::Initial,
             max_reply_bytes: usize::MAX,
             receipts: None,
             n_requests: 0,
             request_number: 0,
             header: None,
             has_documents: true,
-            router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
             arrived_by: Cell::new(None),
         }
@@ -81,19 +75,13 @@ impl Session {
     /// The protocol in which replies are encoded.
     #[inline]
     pub const fn protocol(&self) -> Protocol {
-        if self.is_router { self.router_protocol } else { self.client.protocol() }
+        if self.is_router { Protocol::Resp3WithResp2Nulls } else { self.client.protocol() }
     }
 
     /// Whether the client still has to authenticate.
     #[inline]
     pub const fn is_locked(&self) -> bool {
         self.client.is_locked()
-    }
-
-    /// Whether the peer is a router that can rerun a request as a transaction across shards.
-    #[inline]
-    pub fn runs_transactions(&self) -> bool {
-        self.version >= Version::Transactions
     }
 
     /// A request's header, or else one for the database that the connection has selected.
@@ -103,14 +91,10 @@ impl Session {
     }
 
     /// Marks the peer as an authenticated router of this cluster.
-    pub fn authenticate_router(&mut self, version: Version, max_reply_bytes: usize) {
+    pub fn authenticate_router(&mut self, max_reply_bytes: usize) {
         self.client.unlock();
         self.max_reply_bytes = max_reply_bytes;
         self.is_router = true;
-        self.version = version;
-        let reads_resp3 = version >= Version::Resp3;
-        self.router_protocol =
-            if reads_resp3 { Protocol::Resp3WithResp2Nulls } else { Protocol::Resp2WithMaps };
     }
 
     /// Executes a command of kind `Connection`, using `check` to verify passwords.
@@ -123,7 +107,6 @@ impl Session {
     ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
-            self.version = Version::Initial;
             self.blocked_ranges = RangeSet::default();
         }
         self.client.execute(id, command, now_ms, check)

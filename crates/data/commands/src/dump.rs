@@ -12,7 +12,6 @@ use bytes::Bytes;
 use rdb::payload::{self, Encoder};
 use rdb::{ErrorKind, SkipReason};
 use resp::is_keyword;
-use ring::Feature;
 
 pub(super) use self::load::load;
 pub use self::read::Elements;
@@ -141,8 +140,6 @@ fn store_document(
     text: &[u8],
     expiry_ms: Option<u64>,
 ) -> Result<(), CommandError> {
-    let allowed = ctx.keyspace.cluster_version().require(Feature::Documents);
-    allowed.map_err(|why| CommandError::limit(format!("ERR JSON documents are {why}")))?;
     let text = json::normalize(text).map_err(|error| format!("{BAD_DATA}: {error}"))?;
     // A number can become longer.
     if text.len() > ctx.max_value_bytes {

@@ -10,7 +10,6 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use resp::redis::EventClasses;
-use ring::Feature;
 use store::RecordKey;
 
 use super::collection::{
@@ -194,29 +193,21 @@ fn into_tree(
     Ok(tree)
 }
 
-/// Whether a hash has outgrown a single value, and the shard can store it as a collection.
+/// Whether a hash has outgrown a single value.
 pub(super) fn should_be_collection(ctx: &Context<'_>, n_fields: usize, n_bytes: usize) -> bool {
     let max_bytes = MAX_SMALL_BYTES.min(ctx.max_value_bytes);
-    (n_fields > MAX_SMALL_FIELDS || n_bytes > max_bytes)
-        && ctx.keyspace.cluster_version().allows(Feature::Collections)
+    n_fields > MAX_SMALL_FIELDS || n_bytes > max_bytes
 }
 
 /// Stores a hash that was small before the change, or deletes the key if no field is left.
 fn store(ctx: &mut Context<'_>, hash: Changed, expiry_ms: Option<u64>) -> Result<(), CommandError> {
     let Changed { bytes, n_fields, .. } = hash;
-    let limit = MAX_BYTES.min(ctx.max_value_bytes);
     if n_fields == 0 {
         ctx.keyspace.remove(ctx.key);
     } else if should_be_collection(ctx, n_fields, bytes.len()) {
         into_tree(ctx, &bytes, expiry_ms)?.save(ctx)?;
-    } else if bytes.len() <= limit {
-        ctx.put(Value { kind: Kind::Hash, bytes }, expiry_ms);
     } else {
-        return Err(CommandError::limit(format!(
-            "ERR hash is over the limit of {limit} bytes; to lift it, finish the upgrade of all \
-             shards and replicas, and turn on hash tags with `ringkv hash-tags` or with hashTags \
-             in the KvCluster"
-        )));
+        ctx.put(Value { kind: Kind::Hash, bytes }, expiry_ms);
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
-use ring::{ClusterVersion, PageRange};
+use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 pub use available::count_available;
@@ -96,8 +96,6 @@ pub trait Keyspace {
     fn check_time(&mut self) -> Result<(), CommandError>;
     /// Returns a number other than 0 that no collection on this shard's ranges has used before.
     fn new_generation(&mut self) -> u64;
-    /// The cluster version, which decides what may be stored.
-    fn cluster_version(&self) -> ClusterVersion;
     /// Returns what is remembered of the accesses to a key, which may be only a sample.
     fn access(&self, key: &RecordKey) -> Option<KeyAccess>;
     /// The setting `notify-keyspace-events`.

@@ -13,7 +13,7 @@ use resp::redis::{
     Catalog, FunctionReference, OwnDatabases, Sha, Transaction, WatchedKey, is_function_call,
     may_be_queued, parse_database, parse_sha, script_digest,
 };
-use ring::{ClusterVersion, KeyHash, Point};
+use ring::{KeyHash, Point};
 use router_protocol::attempt::Mode;
 use store::RecordKey;
 
@@ -89,8 +89,6 @@ pub struct Request {
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
     catalog: Option<Arc<Catalog>>,
-    /// The cluster version, which is the newest unless the router lowers it.
-    pub cluster_version: ClusterVersion,
     /// Whether to report the keys that its scripts read, because the client caches the result.
     pub is_tracked: bool,
     /// Who has sent it.
@@ -118,7 +116,6 @@ impl Request {
             error: None,
             avoided_slots: Vec::new(),
             catalog: None,
-            cluster_version: ClusterVersion::NEWEST,
             is_tracked: false,
             requester: Requester::default(),
             execution_nanos: Nanos::default(),

@@ -20,8 +20,6 @@ use crate::nominations::{Candidate, Nomination, Nominee, WorkerId};
 
 /// An upper bound on what the frame of a request adds to its payload.
 const FRAME_BYTES: usize = 48;
-/// The tag of a grant whose time is in milliseconds, which is the only kind that 0.3.0 knows.
-const COARSE_GRANT_TAG: u8 = 0;
 /// The tag of the nominations that may precede a response.
 const NOMINATIONS_TAG: u8 = u8::MAX;
 
@@ -71,20 +69,10 @@ impl Response {
         codec::encode(&((NOMINATIONS_TAG, nominations), self))
     }
 
-    /// Like [`Self::encode`], for a router that expects times in milliseconds.
-    pub fn encode_coarsely(self) -> Bytes {
-        let Self::Granted(grant) = self else { return self.encode() };
-        codec::encode(&(COARSE_GRANT_TAG, Grant { now_micros: grant.now_micros / 1_000, ..grant }))
-    }
-
     /// Decodes the content of a bulk reply, or returns `None` if it is malformed. Values share the
     /// payload's memory.
     pub fn decode(payload: &Bytes) -> Option<Self> {
-        if payload.first() != Some(&COARSE_GRANT_TAG) {
-            return codec::decode(payload);
-        }
-        let (_, grant): (u8, Grant) = codec::decode(payload)?;
-        Some(Self::Granted(Grant { now_micros: grant.now_micros.checked_mul(1_000)?, ..grant }))
+        codec::decode(payload)
     }
 }
 

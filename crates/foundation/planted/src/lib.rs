@@ -87,8 +87,6 @@ bugs! {
     ScriptOutOfMemoryCommits = "script-out-of-memory-commits",
     /// A command's writes go to disk one by one, so a crash can leave only some of them.
     NonAtomicWrites = "writes-apart",
-    /// Keys are served while they move to the slots of their hash tags.
-    ServeMovingTags = "serve-moving-tags",
     /// A script or transaction that hits a limit keeps its earlier writes.
     LimitKeepsWrites = "limit-keeps-writes",
     /// WATCH misses a key that is created and deleted again.

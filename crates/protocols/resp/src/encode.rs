@@ -12,8 +12,6 @@ pub enum Protocol {
     Resp2,
     /// `HELLO 3`.
     Resp3,
-    /// RESP2 plus RESP3 maps. Shards use it to reply to routers that support no other RESP3 type.
-    Resp2WithMaps,
     /// RESP3 with the two RESP2 nulls. Shards use it to reply to routers: it loses no information,
     /// so a router can convert a reply to whichever protocol its client uses.
     Resp3WithResp2Nulls,
@@ -110,7 +108,7 @@ pub(crate) const BY_PROTOCOL: u8 = b'@';
 /// Starts a reply that has one form for RESP2 and one for RESP3. Returns which of them to write.
 pub(crate) fn by_protocol_header(out: &mut BytesMut, protocol: Protocol) -> [bool; 2] {
     match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => [true, false],
+        Protocol::Resp2 => [true, false],
         Protocol::Resp3 => [false, true],
         Protocol::Resp3WithResp2Nulls => {
             length(out, BY_PROTOCOL, 2);
@@ -149,10 +147,8 @@ pub(crate) fn pairs<T>(
 
 /// Writes the header for [`pairs`]. Returns whether each pair needs an array header of its own.
 pub(crate) fn pairs_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) -> bool {
-    let is_nested = matches!(
-        (kind, protocol),
-        (PAIRS, Protocol::Resp3) | (PAIR_MAP, Protocol::Resp2 | Protocol::Resp2WithMaps)
-    );
+    let is_nested =
+        matches!((kind, protocol), (PAIRS, Protocol::Resp3) | (PAIR_MAP, Protocol::Resp2));
     match (kind, protocol) {
         _ if is_nested => array_header(out, count),
         (_, Protocol::Resp3WithResp2Nulls) => length(out, kind, count),

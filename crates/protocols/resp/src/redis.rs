@@ -72,8 +72,8 @@ pub use pubsub::{
 pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{
-    MAX_SCRIPT_BYTES, RepeatedScripts, SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, parse_sha,
-    script_digest, script_sha, store_script_command,
+    MAX_SCRIPT_BYTES, SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, parse_sha, script_digest,
+    script_sha, store_script_command,
 };
 pub use server::{execute_acl, execute_server_command, time_reply};
 pub use server_info::{
@@ -91,29 +91,11 @@ pub use unlisted::Unlisted;
 pub type CommandResult = Result<Reply, Cow<'static, str>>;
 
 /// The error for a command whose keys may be on different shards. Clients match on its prefix.
-#[must_use]
-pub fn crossslot(hash_tags: bool) -> String {
-    let remedy = colocation_advice(hash_tags);
-    format!(
-        "CROSSSLOT Keys in request don't hash to the same slot, so they may live on different \
-         shards; {remedy}"
-    )
-}
+pub const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot, so they may \
+    live on different shards; connect to a router, or give the keys one hash tag, as in \
+    {user7}:name and {user7}:mail";
 
-/// Advice on how to place keys on the same shard, depending on whether hash tags are enabled.
-#[must_use]
-pub const fn colocation_advice(hash_tags: bool) -> &'static str {
-    if hash_tags {
-        "give the keys one hash tag, as in {user7}:name and {user7}:mail, or colocate the database \
-         with `ringkv local --colocate-db N` or spec.colocatedDatabases"
-    } else {
-        "turn on hash tags with `ringkv hash-tags`, or with hashTags in the KvCluster, wait for \
-         the migration, then give the keys one hash tag, as in {user7}:name and {user7}:mail"
-    }
-}
-
-/// The error for a script or transaction that lists the keys of several shards, in a cluster that
-/// has no transactions across shards yet.
+/// The error for a script or transaction that lists the keys of several shards without a router.
 pub const LISTING_NEEDS_COLOCATION: &str = "CROSSSLOT KEYS, SCAN, DBSIZE and RANDOMKEY span all \
     shards; send them outside the script or transaction, or colocate the database with \
     `ringkv local --colocate-db N` or spec.colocatedDatabases";

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::{CANDIDATES, TokenLayout, token};
-use crate::{ClusterVersion, DatabaseSet, Feature, HashTags, Point, TagMigration};
+use crate::{ClusterVersion, DatabaseSet, HashTags, Point, TagMigration};
 pub use error::DocumentError;
 pub use format::{Mode, NEWEST_FORMAT};
 pub use member::{DeadShard, Member};
@@ -318,7 +318,7 @@ impl RingDocument {
             return Err(DocumentError::TagMigration { format, found });
         }
         let databases = self.colocated_databases | self.closed_databases;
-        if !databases.is_empty() && !self.allows(Feature::Collections) {
+        if !databases.is_empty() && self.version() < ClusterVersion::V0_2 {
             return Err(DocumentError::Colocation(format));
         }
         check_id("cluster", &self.cluster)?;

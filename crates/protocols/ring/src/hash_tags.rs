@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Point, RingRange};
 
-/// Number of equal parts into which the migration divides the ring. The tagged keys of a part are
-/// unavailable while they move.
+/// Number of equal parts into which the migration divides the ring. After a crash, it resumes with
+/// the part that was being moved.
 pub const MIGRATION_PARTS: u16 = 256;
 
 /// Which tagged keys are placed by their hash tag.

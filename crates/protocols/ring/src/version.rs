@@ -10,35 +10,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterVersion(u32);
 
-/// Something that the releases before a certain cluster version would misread or ignore.
+/// Something that the previous release would misread or ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Lists, sets, sorted sets, streams, large hashes, pub/sub and colocated databases.
-    Collections,
-    /// Store formats 13 and 14: summaries of blobs, pending flushes and indexes of databases.
-    Summaries,
-    /// The locks and intents of transactions across shards.
-    Transactions,
-    /// TTLs of hash fields, functions, keyspace notifications and client tracking.
-    Redis74,
-    /// Tokens that are chosen by the size and load of the slots.
-    ChosenTokens,
-    /// Shared locks, and the forwarding of requests for contended keys.
-    SharedLocks,
-    /// Roles that name databases, and invalidations that do.
-    ConfinedRoles,
-    /// Key counts that are stored with a shard.
-    StoredCounts,
-    /// Store formats 15 and 16: tables with compressed blocks.
-    CompressedTables,
-    /// The stored replies to writes, which earlier releases would never delete.
-    Receipts,
-    /// Limits on users' connections and databases' sizes, and private channels.
-    Isolation,
-    /// Stored scripts over 64 KiB, and transactions that carry the text of each script only once.
-    LargeScripts,
-    /// JSON documents.
-    Documents,
+    /// Forwarded requests that carry their user and client, and replies that carry their cost.
+    RequestContext,
+    /// The record of the cluster's settings, with values for single databases.
+    SettingsRecord,
+    /// A SCRIPT FLUSH that every router must confirm.
+    ScriptFlushes,
 }
 
 impl Feature {
@@ -46,32 +26,24 @@ impl Feature {
     #[must_use]
     pub const fn version(self) -> ClusterVersion {
         match self {
-            Self::Collections => ClusterVersion::V0_2,
-            Self::Summaries => ClusterVersion(7),
-            Self::Transactions => ClusterVersion(9),
-            Self::Redis74 => ClusterVersion(11),
-            Self::ChosenTokens => ClusterVersion::V0_3,
-            Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
-            Self::StoredCounts
-            | Self::CompressedTables
-            | Self::Receipts
-            | Self::Isolation
-            | Self::LargeScripts
-            | Self::Documents => ClusterVersion::V0_5,
+            Self::RequestContext | Self::SettingsRecord | Self::ScriptFlushes => {
+                ClusterVersion::V0_6
+            }
         }
     }
 }
 
-/// Every version with its name, oldest first. An upgrade passes through each of them.
-const VERSIONS: [(ClusterVersion, &str); 8] = [
+/// Every version that a cluster can have stored, with its name, oldest first.
+const VERSIONS: [(ClusterVersion, &str); 9] = [
     (ClusterVersion::V0_1, "0.1"),
     (ClusterVersion::V0_2, "0.2"),
-    (Feature::Summaries.version(), "0.3-pre1"),
-    (Feature::Transactions.version(), "0.3-pre2"),
-    (Feature::Redis74.version(), "0.3-pre3"),
+    (ClusterVersion(7), "0.3-pre1"),
+    (ClusterVersion(9), "0.3-pre2"),
+    (ClusterVersion(11), "0.3-pre3"),
     (ClusterVersion::V0_3, "0.3"),
     (ClusterVersion::V0_4, "0.4"),
     (ClusterVersion::V0_5, "0.5"),
+    (ClusterVersion::V0_6, "0.6"),
 ];
 
 impl ClusterVersion {
@@ -85,19 +57,22 @@ impl ClusterVersion {
     pub const V0_4: Self = Self(15);
     /// The version of release 0.5.0.
     pub const V0_5: Self = Self(16);
+    /// The version of release 0.6.0.
+    pub const V0_6: Self = Self(17);
     /// The newest version that this release supports.
-    pub const NEWEST: Self = Self::V0_5;
-    /// The oldest version that can be pinned. An upgrade reaches it without a rollback window.
-    pub const BASELINE: Self = Self::V0_3;
+    pub const NEWEST: Self = Self::V0_6;
+    /// The oldest version at which clients are served. An older cluster is first migrated to it.
+    pub const BASELINE: Self = Self::V0_5;
 
-    /// Iterates over the versions that this release supports, oldest first.
+    /// Iterates over the versions that this release can read, oldest first.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> {
         VERSIONS.into_iter().map(|(version, _)| version)
     }
 
-    /// Iterates over the versions that can be pinned, oldest first.
+    /// Iterates over the versions that a pin can name, oldest first. One below the baseline keeps
+    /// this release from migrating the cluster.
     pub fn pinnable() -> impl Iterator<Item = Self> {
-        Self::all().filter(|version| *version >= Self::BASELINE)
+        Self::all().filter(|version| *version >= Self::V0_3)
     }
 
     /// The version with this number, which may be that of a later release.
@@ -118,10 +93,10 @@ impl ClusterVersion {
         Self::all().rfind(|version| version.0 <= format).unwrap_or_default()
     }
 
-    /// The version that follows this one, if this release knows it.
+    /// The version to which an upgrade goes from this one, if this release knows any.
     #[must_use]
     pub fn next(self) -> Option<Self> {
-        Self::all().find(|version| *version > self)
+        Self::all().find(|version| *version > self && *version >= Self::BASELINE)
     }
 
     /// Whether the feature may be used. If so, every replica and router knows it.
@@ -147,7 +122,7 @@ impl ClusterVersion {
     }
 }
 
-/// The version that allows no feature.
+/// The first version.
 impl Default for ClusterVersion {
     fn default() -> Self {
         Self::V0_1
@@ -174,10 +149,7 @@ impl FromStr for ClusterVersion {
 
 /// The text does not name a version that can be pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "use one of {}",
-    ClusterVersion::pinnable().map(|version| version.to_string()).collect::<Vec<_>>().join(", ")
-)]
+#[error("use {} or {}", ClusterVersion::BASELINE, ClusterVersion::NEWEST)]
 pub struct InvalidPin;
 
 /// A feature needs this cluster version. The message continues a phrase such as "functions are".
@@ -187,12 +159,6 @@ pub struct NeedsVersion(ClusterVersion);
 impl fmt::Display for NeedsVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(version) = *self;
-        if version <= ClusterVersion::BASELINE {
-            return f.write_str(
-                "not available until every shard and router has been upgraded and hash tags are \
-                 on; finish the upgrade",
-            );
-        }
         write!(
             f,
             "not available until the upgrade is finalized; to finalize it now, which rules out a \
@@ -206,31 +172,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_versions_since_the_baseline_can_be_pinned() {
-        assert_eq!("0.3".parse().map(ClusterVersion::number), Ok(13));
-        assert_eq!("0.4".parse().map(ClusterVersion::number), Ok(15));
-        for text in ["0.2", "0.3-pre1", "0.3.0", "13", "0.6", ""] {
-            assert_eq!(
-                text.parse::<ClusterVersion>().unwrap_err().to_string(),
-                "use one of 0.3, 0.4, 0.5"
-            );
+    fn the_pins_of_earlier_releases_parse_but_are_not_offered() {
+        for (text, number) in [("0.3", 13), ("0.4", 15), ("0.5", 16), ("0.6", 17)] {
+            assert_eq!(text.parse().map(ClusterVersion::number), Ok(number));
         }
+        for text in ["0.2", "0.3-pre1", "0.5.0", "16", "0.7", ""] {
+            assert_eq!(text.parse::<ClusterVersion>().unwrap_err().to_string(), "use 0.5 or 0.6");
+        }
+    }
+
+    #[test]
+    fn an_older_cluster_reaches_the_baseline_in_one_step() {
+        for version in ClusterVersion::all().filter(|version| *version < ClusterVersion::BASELINE) {
+            assert_eq!(version.next(), Some(ClusterVersion::BASELINE));
+        }
+        assert_eq!(ClusterVersion::BASELINE.next(), Some(ClusterVersion::NEWEST));
+        assert_eq!(ClusterVersion::NEWEST.next(), None);
     }
 
     #[test]
     fn each_version_names_the_oldest_release_that_reads_it() {
         let releases: Vec<_> = ClusterVersion::all().map(ClusterVersion::oldest_release).collect();
-        assert_eq!(releases.join(" "), "0.1.0 0.2.0 0.3.0 0.3.0 0.3.0 0.3.0 0.4.0 0.5.0");
+        assert_eq!(releases.join(" "), "0.1.0 0.2.0 0.3.0 0.3.0 0.3.0 0.3.0 0.4.0 0.5.0 0.6.0");
         assert!(ClusterVersion::all().is_sorted());
         assert_eq!(ClusterVersion::all().next_back(), Some(ClusterVersion::NEWEST));
     }
 
     #[test]
-    fn a_refusal_names_the_setting_only_if_that_would_help() {
-        assert_eq!(ClusterVersion::V0_3.require(Feature::Redis74), Ok(()));
-        let automatic = ClusterVersion::V0_2.require(Feature::Redis74).unwrap_err();
-        assert!(automatic.to_string().ends_with("finish the upgrade"));
-        let gated = NeedsVersion(ClusterVersion::V0_4).to_string();
-        assert!(gated.ends_with("set spec.clusterVersion or --cluster-version to 0.4"), "{gated}");
+    fn a_refusal_names_the_setting() {
+        assert_eq!(ClusterVersion::V0_6.require(Feature::SettingsRecord), Ok(()));
+        let gated = ClusterVersion::V0_5.require(Feature::SettingsRecord).unwrap_err().to_string();
+        assert!(gated.ends_with("set spec.clusterVersion or --cluster-version to 0.6"), "{gated}");
     }
 }

@@ -12,10 +12,6 @@ use ring::Point;
 
 use super::settings::{DocumentSetting, NotificationSetting};
 
-/// The error for pub/sub and blocking while some process is too old for them.
-pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
-    and router has been upgraded; finish the upgrade";
-
 /// Maximum size of a message from one router to another, in bytes.
 pub const MAX_RELAYED_BYTES: usize = 16 << 20;
 /// The most prefixes in a [`Request::Track`].
@@ -200,8 +196,8 @@ pub enum Event {
     Invalidated {
         /// The ID of the client that wrote them, if its router has named it, and otherwise 0.
         origin: u64,
-        /// Their database. Before cluster version 0.4 it is `None`, and they may be in any.
-        database: Option<u8>,
+        /// Their database.
+        database: u8,
         /// The keys.
         keys: Vec<Bytes>,
     },
@@ -215,7 +211,6 @@ impl Event {
         match self {
             Self::Started { is_continuous } => frame("STARTED", &[(*is_continuous).into()], &[]),
             Self::Message(message @ Message { channel, payload, .. }, number) => {
-                // The number comes last, where older routers ignore it.
                 let number = number.map(|number| Bytes::from(number.to_string()));
                 let texts = Vec::from_iter([channel, payload].into_iter().chain(&number));
                 frame("MESSAGE", &[message.tag().into()], &texts)
@@ -228,11 +223,8 @@ impl Event {
             Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
             Self::Routers(routers) => frame("ROUTERS", routers, &[]),
             Self::Relayed { from, payload } => frame("RELAYED", &[*from], &[payload]),
-            Self::Invalidated { origin, database: Some(database), keys } => {
+            Self::Invalidated { origin, database, keys } => {
                 frame("WRITTEN", &[*origin, u64::from(*database)], &Vec::from_iter(keys))
-            }
-            Self::Invalidated { origin, database: None, keys } => {
-                frame("INVALIDATED", &[*origin], &Vec::from_iter(keys))
             }
             Self::Flushed => frame("FLUSHED", &[], &[]),
         }
@@ -264,12 +256,9 @@ impl Event {
                 Self::Routers((1..value.as_slice()?.len()).map(number).collect::<Option<_>>()?)
             }
             b"RELAYED" => Self::Relayed { from: number(1)?, payload: arg(2)?.clone() },
-            b"INVALIDATED" => {
-                Self::Invalidated { origin: number(1)?, database: None, keys: keys_from(2)? }
-            }
             b"WRITTEN" => Self::Invalidated {
                 origin: number(1)?,
-                database: Some(u8::try_from(number(2)?).ok()?),
+                database: u8::try_from(number(2)?).ok()?,
                 keys: keys_from(3)?,
             },
             b"FLUSHED" => Self::Flushed,

@@ -1,9 +1,6 @@
 //! Pure. The context of a request, which a router sends in front of the client's unchanged frame.
 //!
-//! A shard reads headers only from a router that has negotiated [`Version::Headers`]. The router's
-//! own requests, such as the steps of a transaction, have none.
-//!
-//! [`Version::Headers`]: crate::Version::Headers
+//! The router's own requests, such as the steps of a transaction, have none.
 
 use bytes::{Buf as _, BytesMut};
 use resp::CommandDecoder;

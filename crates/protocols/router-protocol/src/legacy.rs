@@ -1,30 +1,28 @@
-//! Pure. Translates a [`Header`] to and from the encodings of releases up to 0.4, which wrap or
-//! modify the command. A shard accepts them from any router, because a router that is not connected
-//! yet cannot know the shard's version.
+//! Pure. Translates to a [`Header`] the encodings that wrap or modify a command. A router of release
+//! 0.5.0 uses them for the requests that it queues before a connection's handshake.
 //!
 //! | Encoding | Carries |
 //! |---|---|
 //! | A preceding [`INDEPENDENT`] | `is_independent` |
 //! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
 //! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
-//! | `@J` after those three, of which `T` may then be empty | `has_documents`, from version 0.5 |
+//! | `@J` after those three, of which `T` may then be empty | `has_documents` |
 //! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
 //! | A [`mark`] in each script and pub/sub command | `databases` |
 
-use bytes::Bytes;
 use resp::Command;
 use resp::commands::{Id, Kind, lookup};
 use resp::redis::{OwnDatabases, parse_integer};
 use ring::{DatabaseSet, Point};
 
-use crate::{Caller, Header, WRAPPER_ARGUMENTS, digests, exec, parse_exec, parse_number};
+use crate::{Caller, Header, WRAPPER_ARGUMENTS, exec, parse_exec, parse_number};
 
-/// An empty array, which shards that predate overtaking skip.
+/// An empty array.
 pub const INDEPENDENT: &[u8] = b"*0\r\n";
 
 /// The position of a mark that follows the message of a PUBLISH or SPUBLISH.
 const AFTER_MESSAGE: usize = 3;
-/// Ends the mark of a user with private channels. It needs cluster version 0.5.
+/// Ends the mark of a user with private channels.
 const PRIVATE_CHANNELS: &str = "P";
 
 /// A request that has been translated.
@@ -34,47 +32,11 @@ pub struct Translated {
     pub header: Header,
     /// The command without wrappers and marks.
     pub command: Command,
-    /// The positions of the arguments that [`digests::restore`] needs.
+    /// The positions of the arguments that [`crate::digests::restore`] needs.
     pub scripts: Vec<usize>,
 }
 
-/// Encodes everything in a header, apart from `is_independent`, into the request's frame.
-pub fn encode(header: &Header, frame: &Bytes) -> Bytes {
-    let Header { database, caller, .. } = *header;
-    let origin = header.origin();
-    let request = if header.is_key_point { None } else { Command::from_frame(frame) };
-    let has_documents = header.has_documents && may_use_documents(frame);
-    let marked = request.as_ref().and_then(|request| mark_request(request, caller.databases));
-    let mut frame = marked.map_or_else(|| frame.clone(), Command::into_raw);
-    let is_wrapped =
-        header.is_alone || database != 0 || origin != 0 || caller.is_no_touch || has_documents;
-    if is_wrapped {
-        let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
-        let context = match (origin, caller.is_no_touch) {
-            (_, false) if has_documents => format!("{database}@{origin}@@J"),
-            (_, true) if has_documents => format!("{database}@{origin}@T@J"),
-            (0, false) => database.to_string(),
-            (_, false) => format!("{database}@{origin}"),
-            (_, true) => format!("{database}@{origin}@T"),
-        };
-        frame = Command::prefixed_frame(&[name.as_bytes(), context.as_bytes()], &frame);
-    }
-    let Some(request) = request.filter(|_| header.has_digests) else { return frame };
-    let offset = if is_wrapped { WRAPPER_ARGUMENTS } else { 0 };
-    let mut context = header.point.to_be_bytes().to_vec();
-    for position in digests::positions(&request) {
-        context.extend(u32::try_from(offset + position).unwrap_or(u32::MAX).to_be_bytes());
-    }
-    Command::prefixed_frame(&[b"RINGKV.SCRIPTS", &context], &frame)
-}
-
-fn may_use_documents(frame: &Bytes) -> bool {
-    let Some(request) = Command::from_frame(frame) else { return false };
-    request.name_is("RINGKV.EXEC")
-        || lookup(request.name()).is_some_and(|spec| spec.is_json() || spec.is_script())
-}
-
-/// Reverses [`encode`]. Returns `None` if the command has no context, or is malformed.
+/// Translates a request. Returns `None` if the command has no context, or is malformed.
 pub fn decode(command: &Command) -> Option<Translated> {
     let mut request = if command.name_is("RINGKV.SCRIPTS") {
         unwrap_scripts(command)?
@@ -125,21 +87,6 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     let plain = Header::new(database, caller);
     let header = Header { client, is_no_loop: client != 0, is_alone, has_documents, ..plain };
     is_allowed.then_some((header, command))
-}
-
-fn mark_request(request: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
-    if !request.name_is("RINGKV.EXEC") {
-        return mark(request, databases);
-    }
-    let mut transaction = parse_exec(request)?;
-    let mut has_marks = false;
-    for command in &mut transaction.commands {
-        if let Some(marked) = mark(command, databases) {
-            *command = marked;
-            has_marks = true;
-        }
-    }
-    has_marks.then(|| exec(&transaction))
 }
 
 fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {

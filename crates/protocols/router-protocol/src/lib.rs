@@ -1,7 +1,7 @@
 //! Pure. The internal RESP commands and replies between routers and shards.
 //!
 //! A router opens every connection with [`Hello`], and sends each client's request behind a
-//! [`Header`], or in its [`legacy`] encoding.
+//! [`Header`]. A shard also accepts the [`legacy`] encoding.
 //!
 //! If the shard cannot currently serve a key's range, it replies with a [`RangeRefusal`] instead of
 //! holding the command, and keeps refusing that range on this connection until the router sends
@@ -39,7 +39,7 @@ use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{Point, RangeSet, RingRange};
 
-pub use handshake::{Hello, Version, Welcome};
+pub use handshake::{Hello, Welcome};
 pub use header::{Caller, HEADER_BYTES, Header, read_header};
 
 /// How many arguments a wrapper of the [`legacy`] encoding adds.
@@ -206,7 +206,7 @@ pub fn chunk(name: &str, range: RingRange, limit: usize, options: &[Bytes]) -> C
 }
 
 /// Builds the [`chunk`] `RINGKV.FLUSH <start> <last> <limit> [ALL] [<start> <last>]...`. The ranges
-/// in `more` must follow `range`. Releases before store format 13 accept none.
+/// in `more` must follow `range`.
 pub fn flush(range: RingRange, limit: usize, all_databases: bool, more: &RangeSet) -> Command {
     let all = all_databases.then(|| Bytes::from(ALL_DATABASES));
     let points = more.iter().flat_map(|range| [range.start(), range.last()]);

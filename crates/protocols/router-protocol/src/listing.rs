@@ -77,8 +77,8 @@ impl ListReply {
         ])
     }
 
-    /// Parses this reply, or that to a chunk, which reports only the matching or removed keys as
-    /// examined. Returns `None` if it is malformed.
+    /// Parses this reply, or that to a flush, which reports the removed keys as examined. Returns
+    /// `None` if it is malformed.
     pub fn parse(reply: Value) -> Option<Self> {
         let Value::Array(Some(mut values)) = reply else { return None };
         let extension = values.split_off(values.len().min(2));
@@ -90,9 +90,7 @@ impl ListReply {
         let names = |keys: &[Value]| -> Option<Vec<Bytes>> {
             keys.iter().map(|key| key.as_bytes().cloned()).collect()
         };
-        let [n_examined, sizes] = &extension[..] else {
-            return Some(Self { next, keys: vec![names(found)?], n_examined: found.len() });
-        };
+        let [n_examined, sizes] = &extension[..] else { return None };
         let mut keys = Vec::new();
         for size in sizes.as_bytes()?.as_chunks().0 {
             keys.push(names(found.split_off(..u32::from_be_bytes(*size) as usize)?)?);

@@ -25,48 +25,29 @@ fn sent(reply: &Reply) -> Bytes {
 
 #[test]
 fn handshakes_round_trip() {
-    for (token, version, expected) in [
-        (None, Version::Initial, "RINGKV.HELLO 1 ROUTER c i"),
-        (Some(&b"t"[..]), Version::Initial, "RINGKV.HELLO 1 ROUTER c i t"),
-        (None, Version::Resp3, "RINGKV.HELLO 1 ROUTER c i  RESP3"),
-        (Some(&b"t"[..]), Version::Resp3, "RINGKV.HELLO 1 ROUTER c i t RESP3"),
-        (None, Version::Transactions, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN"),
-        (None, Version::Compact, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS"),
-        (None, Version::Headers, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
-        (None, Version::Headers, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5 8"),
+    for (token, max_reply_bytes, expected) in [
+        (None, None, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
+        (Some(&b"t"[..]), Some(8), "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 5 8"),
     ] {
-        let max_value_bytes = expected.contains('7').then_some(7);
-        let max_reply_bytes = expected.contains('8').then_some(8);
-        let hello = Hello {
-            cluster: b"c",
-            incarnation: b"i",
-            token,
-            version,
-            max_value_bytes,
-            max_reply_bytes,
-        };
+        let hello =
+            Hello { cluster: b"c", incarnation: b"i", token, max_value_bytes: 7, max_reply_bytes };
         assert_eq!(hello.reply_limit(), max_reply_bytes.unwrap_or(24 << 20));
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }
-    let later = Vec::from_iter("RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 99".split(' '));
-    assert_eq!(Hello::parse(&Command::new(&later)).unwrap().version, Version::NEWEST);
-    for other in ["2 ROUTER c i", "1 NODE c i", "1 ROUTER c"] {
-        let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(other.split(' ')).collect();
-        assert_eq!(Hello::parse(&Command::new(&args)), None, "{other}");
-    }
-    for (replies_after_fsync, version, expected) in [
-        (false, Version::Initial, "+OK\r\n"),
-        (true, Version::Initial, "+OK ALWAYS\r\n"),
-        (false, Version::Compact, "+OK COMPACT\r\n"),
-        (true, Version::Compact, "+OK ALWAYS COMPACT\r\n"),
-        (false, Version::Headers, "*3\r\n:5\r\n:0\r\n:1\r\n"),
+    for (rest, is_accepted) in [
+        ("1 ROUTER c i t RESP3 TXN 7 MICROS 99", true),
+        ("2 ROUTER c i t RESP3 TXN 7 MICROS 5", false),
+        ("1 NODE c i t RESP3 TXN 7 MICROS 5", false),
+        ("1 ROUTER c i t RESP3 TXN 7 MICROS", false),
+        ("1 ROUTER c i", false),
     ] {
-        let commits_messages = version == Version::Headers;
-        let welcome = Welcome { version, replies_after_fsync, commits_messages };
-        assert_eq!(sent(&welcome.reply()), expected);
-        assert_eq!(Welcome::parse(expected.as_bytes()), Some(welcome));
+        let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(rest.split(' ')).collect();
+        assert_eq!(Hello::parse(&Command::new(&args)).is_some(), is_accepted, "{rest}");
     }
+    let welcome = Welcome { replies_after_fsync: false, commits_messages: true };
+    assert_eq!(sent(&welcome.reply()), "*3\r\n:5\r\n:0\r\n:1\r\n");
+    assert_eq!(Welcome::parse(&sent(&welcome.reply())), Some(welcome));
     assert_eq!(Welcome::parse(b"-WRONGNODE this is kv-1\r\n"), None);
 }
 

@@ -13,7 +13,8 @@ impl Cluster {
     pub async fn version_for_documents(&self) -> Option<NeedsVersion> {
         let response = self.send(Method::GET, "/status?count=false", Bytes::new()).await.ok()?;
         let status: Json = serde_json::from_slice(response.body()).ok()?;
-        version_in(&status)?.require(Feature::Documents).err()
+        let older = version_in(&status).filter(|version| *version < ClusterVersion::BASELINE)?;
+        older.require(Feature::SettingsRecord).err()
     }
 }
 

@@ -13,7 +13,7 @@ use store::TransactionRecordKind;
 
 use super::requests::{BarrierRequest, BegunHold};
 use crate::executor::locks::Locks;
-use crate::executor::range_table::{Admission, Claims, RangeTable};
+use crate::executor::range_table::{Claims, RangeTable};
 use crate::executor::transaction::ShardData;
 
 /// A shard's part in the barriers of snapshots.
@@ -58,14 +58,8 @@ impl Barrier {
     }
 
     fn check_hold(&self, context: &BarrierContext<'_>) -> Result<(), Problem> {
-        if let Admission::Waiting(reason) = &context.range_table.admission {
-            return Err(Problem::new(503, "not serving", reason.clone()));
-        }
-        // A migrating key is stored twice for a while, and no handoff or lock reveals that.
-        if let ring::HashTags::Migrating(_) = context.range_table.hash_tags {
-            let detail = "keys are migrating to their hash tag slots; wait until `ringkv status` \
-                          no longer reports the migration";
-            return Err(Problem::new(409, "migrating hash tags", detail));
+        if let Some(reason) = context.range_table.admission.refusal() {
+            return Err(Problem::new(503, "not serving", reason.to_owned()));
         }
         if !context.locks.unlisted.is_empty() {
             return Err(busy(Refusal::DamagedTransaction));

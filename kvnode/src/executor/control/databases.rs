@@ -2,7 +2,7 @@
 //! get an index.
 
 use resp::redis::DATABASES;
-use ring::{DatabaseSet, Feature, PageRange};
+use ring::{ClusterVersion, DatabaseSet, PageRange};
 use shard_api::view::Stored;
 use store::Flushes;
 
@@ -36,8 +36,8 @@ pub(super) fn handle(context: &mut TaskContext<'_>, request: DatabaseRequest) {
             // A colocated database is contiguous already.
             let small = small_databases(&context.data.stats.stored, current);
             let small = small - context.range_table.colocated;
-            let _ = wanted
-                .send(context.range_table.version.allows(Feature::Summaries).then_some(small));
+            let has_format = context.range_table.version >= ClusterVersion::BASELINE;
+            let _ = wanted.send(has_format.then_some(small));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. Runs the steps that migrate keys to the slots of their hash tags. Each step runs between
-//! two commands. Commands on migrating keys are blocked, so their values do not change.
+//! Shell. Runs the steps that migrate keys to the slots of their hash tags.
+//! No client is served meanwhile, so the values do not change.
 //! Also probes the databases whose colocation is about to change.
 
 use commands::{CommandError, Keyspace as _, Value};

@@ -5,7 +5,7 @@ use commands::{Growth, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
-use resp::redis::{RepeatedScripts, Reply, WatchedKey, may_be_queued, parse_database};
+use resp::redis::{Reply, WatchedKey, may_be_queued, parse_database};
 use router_protocol::parse_exec;
 use runner::{Call, exec_abort_reply, run_queued};
 use store::RecordKey;
@@ -51,7 +51,7 @@ impl Executor {
             parse_exec(command).ok_or(MALFORMED)?;
         if !session.is_router {
             let role = session.client.role();
-            self.script_cache.resolve_all(&mut commands, role, RepeatedScripts::Referenced)?;
+            self.script_cache.resolve_all(&mut commands, role);
         }
         self.check_admission(session)?;
         let hash = self.range_table.key_hash(invocation.database);

@@ -32,8 +32,9 @@ impl Executor {
         command: &Command,
     ) -> Result<Reply, CommandError> {
         let Identity { cluster, shard } = &self.identity;
-        let hello = Hello::parse(command)
-            .ok_or("ERR RINGKV.HELLO takes: 1 ROUTER <cluster> <incarnation> [token]")?;
+        let hello = Hello::parse(command).ok_or(
+            "ERR this shard serves only routers of release 0.5.0 or later; upgrade the router",
+        )?;
         if !self.access.admits(hello.token) {
             let text = "WRONGTOKEN the router and shard tokens differ; give both the same \
                         --token-file";
@@ -47,10 +48,9 @@ impl Executor {
             );
             return Err(text.into());
         }
-        session.authenticate_router(hello.version, hello.reply_limit());
-        self.add_router_limit(session.client.id(), hello.max_value_bytes);
+        session.authenticate_router(hello.reply_limit());
+        self.add_router_limit(session.client.id(), Some(hello.max_value_bytes));
         let welcome = Welcome {
-            version: hello.version,
             replies_after_fsync: self.data.writer.store().durability() == Durability::Always,
             commits_messages: self.is_replicated(),
         };

@@ -9,7 +9,7 @@ use resp::redis::{
     Glob, LISTING_NEEDS_COLOCATION, Reply, ScanOptions, cursor_at, last_point_with_cursor_of,
     parse_cursor,
 };
-use ring::{HashTags, KeyHash, Point, RingRange};
+use ring::{KeyHash, Point, RingRange};
 use router_protocol::CHUNK_OPTIONS;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
@@ -235,9 +235,7 @@ pub(super) fn visit_ranges(
             Err(NotRun::Locked(_) | NotRun::Refused(_)) if !found.keys.is_empty() => break,
             done => done?,
         };
-        // While keys migrate to their hash tags, a name does not tell where its record is.
         if let Some([last, excess, ..]) = done.keys.get(n_missing - 1..)
-            && hash.hash_tags == HashTags::On
             && hash.point(last) < hash.point(excess)
         {
             done.next = Some(hash.point(excess));

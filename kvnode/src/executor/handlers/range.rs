@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::SCRIPT_DATABASE;
-use ring::{Feature, HashTags, Point, RingRange};
-use router_protocol::RangeRefusal;
+use ring::{Point, RingRange};
 use store::{BatchNo, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError};
 
 use crate::executor::check::check_unblocked;
@@ -64,13 +63,9 @@ impl Executor {
             .map_err(NotRun::Refused)?;
         let scope = scope_of(chunk, database);
         if let ChunkKind::Flush { more, .. } = &chunk.kind {
-            // A migrating key could move to a part of the ring that has already been flushed.
-            if let HashTags::Migrating(_) = self.range_table.hash_tags {
-                return Err(NotRun::Refused(RangeRefusal::Frozen(served_range)));
-            }
             self.check_backlog()?;
             // Hiding the other reserved databases would break renames and collections.
-            if self.range_table.version.allows(Feature::Summaries) && database <= SCRIPT_DATABASE {
+            if database <= SCRIPT_DATABASE {
                 let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
                 return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
             }

@@ -3,8 +3,8 @@
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Spread};
-use resp::redis::crossslot;
-use ring::{HashTags, KeyHash};
+use resp::redis::CROSSSLOT;
+use ring::KeyHash;
 use store::RecordKey;
 
 use crate::executor::NotRun;
@@ -61,7 +61,7 @@ impl Reach {
         if matches!(spec.id, Id::Move | Id::Copy) && (is_colocated(first) || is_colocated(other)) {
             self.leave_slot(CommandError::limit(OTHER_DATABASE))
         } else {
-            self.leave_slot(CommandError::limit(crossslot(hash.hash_tags == HashTags::On)))
+            self.leave_slot(CommandError::limit(CROSSSLOT))
         }
     }
 

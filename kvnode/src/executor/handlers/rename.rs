@@ -13,7 +13,7 @@ use renaming::{Content, CurrentRecord, Effect, Intents, Part, Request, Step, Ste
 use resp::Command;
 use resp::commands::check_key_length;
 use resp::redis::EventClasses;
-use ring::{HashTags, KeyHash, PageRange, RangeSet};
+use ring::{KeyHash, PageRange, RangeSet};
 use store::{Record, RecordKey, Scope, StoreError};
 
 use crate::executor::keys::Guards;
@@ -66,8 +66,7 @@ impl Executor {
         let mut transaction = self.transaction(now_ms);
         let before = load_intents(&mut transaction, &record_key)?;
         let mut intents = before.clone();
-        let current =
-            current_record(&mut transaction, &key, &request.step, hash.hash_tags, max_bytes)?;
+        let current = current_record(&mut transaction, &key, &request.step, max_bytes)?;
         let staging = RecordKey::page(PageRange::new(key.point(), request.rename.id), u64::MAX);
         if request.step == Step::Resolve && transaction.load(&staging)?.is_some() {
             transaction.remove(&staging);
@@ -210,13 +209,11 @@ fn current_record(
     transaction: &mut Transaction<'_>,
     key: &RecordKey,
     step: &Step,
-    hash_tags: HashTags,
     max_bytes: usize,
 ) -> Result<CurrentRecord, CommandError> {
     let needs_key = matches!(step, Step::Lock | Step::Read(_) | Step::Delete);
     let header = if needs_key { transaction.load_header(key)? } else { None };
-    // The migration to hash tags changes versions, so use them only once it is complete.
-    let version = header.filter(|_| hash_tags == HashTags::On).map_or(0, |header| header.version);
+    let version = header.map_or(0, |header| header.version);
     let entry = if *step == Step::Lock { transaction.load(key)? } else { None };
     let record = match entry {
         None => None,

@@ -7,9 +7,9 @@ use planted::Bug;
 use resp::commands::{Id, lookup};
 use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
-use ring::{Feature, PAGE_DATABASE, colocated_slot};
+use ring::{PAGE_DATABASE, colocated_slot};
 use router_protocol::RangeRefusal;
-use router_protocol::{Version, legacy};
+use router_protocol::legacy;
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::{
@@ -27,7 +27,6 @@ use crate::executor::transaction::{OnCold, Transaction};
 use crate::executor::{CommandOutcome, DISK_FULL, Executor, NotRun, RecordRead, messaging};
 
 const MALFORMED: &str = "ERR RINGKV.TXN takes a step from a router, or DISCARD DAMAGED";
-const NOT_UPGRADED: &str = "the ring does not allow transactions across shards yet";
 
 impl Executor {
     /// Runs RINGKV.TXN. Steps have no order among each other, so a refusal blocks no range.
@@ -85,11 +84,7 @@ impl Executor {
                 result?
             }
         };
-        let reply = Reply::Bulk(if session.version >= Version::Compact {
-            response.encode_after(nominations)
-        } else {
-            response.encode_coarsely()
-        });
+        let reply = Reply::Bulk(response.encode_after(nominations));
         let last_batch = self.data.writer.last_batch();
         Ok(match wait {
             Wait::Fetched(0) => CommandOutcome::ReplyLazily(reply, 0),
@@ -156,9 +151,6 @@ impl Executor {
         lock: &Lock,
         now_ms: u64,
     ) -> Result<Response, NotRun> {
-        if !self.range_table.version.allows(Feature::Transactions) {
-            return Err(NotRun::Refused(RangeRefusal::Loading(NOT_UPGRADED.to_owned())));
-        }
         self.check_memory()?;
         let keys = lock.keys.iter().map(|(key, _)| key);
         let databases = keys.clone().chain(&lock.watched).map(|key| self.check_lockable(key));

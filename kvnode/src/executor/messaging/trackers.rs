@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use commands::client_database;
-use ring::{ClusterVersion, Feature};
 use router_protocol::feed::Event;
 use store::RecordKey;
 
@@ -51,19 +50,18 @@ impl Trackers {
     }
 
     /// Returns the events for the writes so far, each with its feed.
-    pub(crate) fn take_events(&mut self, version: ClusterVersion) -> Vec<(u64, Event)> {
+    pub(crate) fn take_events(&mut self) -> Vec<(u64, Event)> {
         let written = std::mem::take(&mut self.written);
         let mut events = Vec::new();
         for (feed, prefixes) in &self.prefixes {
             let is_tracked = |key: &RecordKey| prefixes.iter().any(|it| key.key().starts_with(it));
             let mut n_bytes = MAX_EVENT_BYTES;
             for (writer, number, key) in written.iter().filter(|(_, _, key)| is_tracked(key)) {
-                let named = version.allows(Feature::ConfinedRoles).then_some(*number);
                 let key = key.as_bytes().slice_ref(key.key());
                 let key_bytes = key.len() + KEY_OVERHEAD_BYTES;
                 match events.last_mut() {
                     Some((_, Event::Invalidated { origin, database, keys }))
-                        if origin == writer && *database == named && n_bytes < MAX_EVENT_BYTES =>
+                        if origin == writer && database == number && n_bytes < MAX_EVENT_BYTES =>
                     {
                         n_bytes += key_bytes;
                         keys.push(key);
@@ -71,7 +69,7 @@ impl Trackers {
                     _ => {
                         n_bytes = key_bytes;
                         let keys = vec![key];
-                        let event = Event::Invalidated { origin: *writer, database: named, keys };
+                        let event = Event::Invalidated { origin: *writer, database: *number, keys };
                         events.push((*feed, event));
                     }
                 }
@@ -88,7 +86,7 @@ mod tests {
     fn invalidated(origin: u64, keys: &[&'static str]) -> Event {
         Event::Invalidated {
             origin,
-            database: None,
+            database: 0,
             keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
         }
     }
@@ -108,7 +106,7 @@ mod tests {
             (2, invalidated(0, &["a1"])),
             (2, invalidated(7, &["a2"])),
         ];
-        assert_eq!(trackers.take_events(ClusterVersion::V0_3), expected);
+        assert_eq!(trackers.take_events(), expected);
         assert!(!trackers.has_writes());
     }
 
@@ -119,29 +117,20 @@ mod tests {
         for _ in 0..5 {
             trackers.on_write(&RecordKey::new(&[b'k'; MAX_EVENT_BYTES / 2]), 0);
         }
-        assert_eq!(trackers.take_events(ClusterVersion::V0_3).len(), 3);
+        assert_eq!(trackers.take_events().len(), 3);
     }
 
     #[test]
-    fn events_name_their_database_once_all_routers_understand_that() {
-        let written = |database| Event::Invalidated {
-            origin: 0,
-            database: Some(database),
-            keys: vec!["k".into()],
-        };
-        for (version, expected) in [
-            (ClusterVersion::V0_3, vec![invalidated(0, &["k", "k"])]),
-            (ClusterVersion::V0_4, vec![written(1), written(2)]),
-        ] {
-            let mut trackers = Trackers::default();
-            trackers.track(1, vec!["".into()]);
-            for database in [1, 2] {
-                let hash = ring::KeyHash { database, ..ring::KeyHash::default() };
-                trackers.on_write(&RecordKey::of(hash, b"k"), 0);
-            }
-            let events = trackers.take_events(version).into_iter();
-            let received = events.filter_map(|(_, event)| Event::parse(&event.encode()));
-            assert_eq!(Vec::from_iter(received), expected);
+    fn events_name_their_database() {
+        let mut trackers = Trackers::default();
+        trackers.track(1, vec!["".into()]);
+        for database in [1, 2] {
+            let hash = ring::KeyHash { database, ..ring::KeyHash::default() };
+            trackers.on_write(&RecordKey::of(hash, b"k"), 0);
         }
+        let written = |database| Event::Invalidated { origin: 0, database, keys: vec!["k".into()] };
+        let events = trackers.take_events().into_iter();
+        let received = events.filter_map(|(_, event)| Event::parse(&event.encode()));
+        assert_eq!(Vec::from_iter(received), [written(1), written(2)]);
     }
 }

@@ -1,5 +1,4 @@
 use ::barrier::Unconfirmed;
-use ring::TagMigration;
 use shard_api::{Problem, SnapshotId};
 
 use super::*;
@@ -59,7 +58,7 @@ fn a_frozen_range_is_not_claimed() {
 }
 
 #[test]
-fn a_change_of_ownership_or_placement_during_the_hold_fails_the_barrier() {
+fn a_change_of_ownership_or_admission_during_the_hold_fails_the_barrier() {
     let mut returned = serving();
     returned.ranges.insert(range_of("k"), RangeClaim { epoch: 3, frozen: false });
     let dismissed = RangeTable { admission: Admission::Waiting("lost".into()), ..serving() };
@@ -72,8 +71,8 @@ fn a_change_of_ownership_or_placement_during_the_hold_fails_the_barrier() {
 }
 
 #[test]
-fn no_hold_begins_before_admission_or_during_a_hash_tag_migration() {
-    for (range_table, status) in [(RangeTable::waiting("starting"), 503), (migrating(), 409)] {
+fn no_hold_begins_before_admission_or_during_a_migration() {
+    for (range_table, status) in [(RangeTable::waiting("starting"), 503), (migrating(), 503)] {
         let mut fixture = Fixture::new();
         fixture.publish(&range_table);
         assert_eq!(fixture.hold(Duration::MAX).unwrap_err().status, status);
@@ -82,5 +81,5 @@ fn no_hold_begins_before_admission_or_during_a_hash_tag_migration() {
 }
 
 fn migrating() -> RangeTable {
-    RangeTable { hash_tags: HashTags::Migrating(TagMigration::default()), ..serving() }
+    RangeTable { admission: Admission::Migrating, ..serving() }
 }

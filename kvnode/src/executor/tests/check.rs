@@ -94,27 +94,29 @@ fn blocked_ranges_are_bounded() {
 fn the_handshake_checks_identity_and_token() {
     let mut fixture = Fixture::new();
     let (cluster, incarnation) = (format!("{:032x}", 9), format!("{:032x}", 7));
-    let hello = |cluster: &str, rest: &str| format!("RINGKV.HELLO 1 ROUTER {cluster} {rest}");
+    let hello = |cluster: &str, incarnation: &str, token: &str| {
+        format!("RINGKV.HELLO 1 ROUTER {cluster} {incarnation} {token} RESP3 TXN 7 MICROS 5")
+    };
     let refused =
         format!("WRONGNODE this is kv-0 of incarnation {incarnation} in cluster {cluster}");
-    assert_eq!(fixture.call(&hello(&incarnation, &incarnation)), refused);
-    assert_eq!(fixture.call(&hello(&cluster, &cluster)), refused);
+    assert_eq!(fixture.call(&hello(&incarnation, &incarnation, "unused")), refused);
+    assert_eq!(fixture.call(&hello(&cluster, &cluster, "unused")), refused);
+    let of_0_4 = format!("RINGKV.HELLO 1 ROUTER {cluster} {incarnation} t RESP3 TXN 7 MICROS");
+    assert!(fixture.call(&of_0_4).ends_with("upgrade the router"));
     assert!(!fixture.client.is_router);
-    let reply = fixture.call(&hello(&cluster, &incarnation));
-    assert_eq!(reply, "OK ALWAYS", "the shard replies after fsync");
+    let reply = fixture.call(&hello(&cluster, &incarnation, "unused"));
+    assert_eq!(reply, "[5, 1, 0]", "the shard replies after fsync");
     assert!(fixture.client.is_router);
-    assert_eq!(fixture.client.protocol(), resp::Protocol::Resp2WithMaps);
-    fixture.call(&hello(&cluster, &format!("{incarnation} unused RESP3")));
     assert_eq!(fixture.client.protocol(), resp::Protocol::Resp3WithResp2Nulls);
 
     fixture.client = session();
     fixture.executor.access =
         Access { token: Secret::new(b"t0ken").ok().map(Into::into), ..Access::default() };
-    for wrong in ["", " other", " t0ke"] {
-        let text = fixture.call(&hello(&cluster, &format!("{incarnation}{wrong}")));
+    for wrong in ["other", "t0ke"] {
+        let text = fixture.call(&hello(&cluster, &incarnation, wrong));
         assert!(text.starts_with("WRONGTOKEN ") && !fixture.client.is_router, "{wrong}: {text}");
     }
-    assert_eq!(fixture.call(&hello(&cluster, &format!("{incarnation} t0ken"))), "OK ALWAYS");
+    assert_eq!(fixture.call(&hello(&cluster, &incarnation, "t0ken")), "[5, 1, 0]");
     assert!(fixture.client.is_router);
 }
 

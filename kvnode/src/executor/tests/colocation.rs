@@ -205,8 +205,9 @@ fn renames_across_shards_never_outlast_a_change_of_placement() {
         let (source, target) = (b"a".to_vec(), b"b".to_vec());
         let rename = renaming::Rename { id: 1, database, source, target };
         let command = renaming::Request { rename, step: renaming::Step::Open }.command();
-        let header = Header::new(database, Caller::default());
-        Command::parse(&router_protocol::legacy::encode(&header, command.raw())).unwrap()
+        let number = database.to_string();
+        let wrapper = [&b"RINGKV.IN"[..], number.as_bytes()];
+        Command::new(&Vec::from_iter(wrapper.into_iter().chain(command.args())))
     };
     let mut fixture = fixture();
     fixture.call_command(&open(2));

@@ -118,20 +118,6 @@ fn the_sweeper_finds_a_hash_after_changes_to_its_key() {
 }
 
 #[test]
-fn ttls_wait_for_the_upgrade() {
-    let mut shard = Fixture::new();
-    shard.publish(&serving_at(ClusterVersion::V0_2));
-    assert_eq!(shard.call("HSETEX h FIELDS 2 a 1 b 2"), "1");
-    for line in ["HEXPIRE h 9 FIELDS 1 a", "HGETEX h EX 9 FIELDS 1 a", "HSETEX h EX 9 FIELDS 1 c 3"]
-    {
-        assert!(shard.call(line).ends_with("finish the upgrade"), "{line}");
-    }
-    assert_eq!(shard.call("HGETDEL h FIELDS 2 b c"), r#"["2", (nil)]"#);
-    shard.sync();
-    assert_eq!(shard.stored("h").unwrap().kind, Kind::Hash);
-}
-
-#[test]
 fn the_stored_form_stays_readable() {
     let mut shard = Fixture::at(1_000);
     shard.damage(b"h", include_bytes!("fixtures/expiring-hash.bin"));

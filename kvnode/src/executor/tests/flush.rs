@@ -47,16 +47,11 @@ fn flushall_keeps_the_scripts_and_the_lineage() {
 }
 
 #[test]
-fn several_ranges_are_flushed_together_once_the_format_allows_it() {
+fn several_ranges_are_flushed_together() {
     let flush =
         format!("RINGKV.FLUSH {} 9 {}", range_text(range_of("a")), range_text(range_of("b")));
     let mut fixture = Fixture::new();
-    fixture.publish(&serving_at(ClusterVersion::V0_2));
     fixture.call("MSET a 1 b 1 c 1");
-    assert_eq!(fixture.call(&flush), format!("[\"{}\", 1]", range_of("b").start()));
-    assert!(fixture.executor.data.writer.flushes().is_empty());
-
-    fixture.call("SET a 1");
     for (table, refusal) in
         [(without("b"), "MOVED"), (frozen("b"), "FROZEN"), (serving(), "FROZEN")]
     {

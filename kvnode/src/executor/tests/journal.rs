@@ -1,14 +1,13 @@
 use resp::redis::{Audience, Message, Topic, TopicKind};
-use ring::ClusterVersion;
 use router_protocol::feed::{Event, Request};
 
 use super::*;
 use crate::executor::messaging::broker::FeedEvents;
 
 impl Fixture {
-    fn lead(&mut self, term: Option<u64>, version: ClusterVersion) {
+    fn lead(&mut self, term: Option<u64>) {
         self.executor.data.broker.succession.term = term;
-        self.publish(&serving_at(version));
+        self.publish(&serving());
     }
 
     /// Opens a feed with a subscriber of `news`.
@@ -41,7 +40,7 @@ fn message(payload: &'static str, number: Option<u64>) -> Event {
 #[test]
 fn a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it() {
     let mut shard = Fixture::new();
-    shard.lead(Some(1), ClusterVersion::NEWEST);
+    shard.lead(Some(1));
     let mut events = shard.subscribe_with(Request::Start(None));
     let opened_in = shard.executor.data.writer.open_batch();
     let [_, (batch, Event::Synced { position: Some(first), .. })] = received(&mut events)[..]
@@ -59,7 +58,7 @@ fn a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it() {
     shard.run_as_router("PUBLISH news uncommitted");
 
     let mut shard = shard.fail_over();
-    shard.lead(Some(7), ClusterVersion::NEWEST);
+    shard.lead(Some(7));
     let mut events = shard.subscribe_with(Request::Resume(first + 1, None));
     let expected = [
         Event::Started { is_continuous: true },
@@ -73,28 +72,14 @@ fn a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it() {
 }
 
 #[test]
-fn a_message_costs_no_commit_without_replicas_before_finalization_or_without_subscribers() {
-    for (term, version, is_subscribed) in [
-        (None, ClusterVersion::NEWEST, true),
-        (Some(1), ClusterVersion::V0_4, true),
-        (Some(1), ClusterVersion::NEWEST, false),
-    ] {
+fn a_message_costs_no_commit_without_replicas_or_without_subscribers() {
+    for (term, is_subscribed) in [(None, true), (Some(1), false)] {
         let mut shard = Fixture::new();
-        shard.lead(term, version);
+        shard.lead(term);
         shard.sync();
         let _events = is_subscribed.then(|| shard.subscribe_with(Request::Start(None)));
         shard.executor.handle_feed_request(2, Request::Sync(1));
         assert_eq!(reply_of(shard.run_as_router("PUBLISH news a")).1, 0);
         assert!(!shard.executor.has_open_writes());
     }
-}
-
-#[test]
-fn a_message_that_its_router_could_repeat_waits_for_its_receipt_even_without_a_journal() {
-    let mut shard = Fixture::with_session();
-    shard.lead(Some(1), ClusterVersion::V0_4);
-    let mut events = shard.subscribe_with(Request::Start(None));
-    let batch = shard.executor.data.writer.open_batch();
-    assert_eq!(reply_of(shard.request("PUBLISH news a")), (Reply::Integer(1), batch));
-    assert_eq!(received(&mut events).last(), Some(&(batch, message("a", None))));
 }

@@ -198,7 +198,6 @@ fn a_router_is_refused_one_slot_instead_of_being_held() {
 #[test]
 fn a_transaction_is_paced_before_it_has_locks() {
     let mut limited = Limited::new("noeviction");
-    limited.shard.router.version = Version::Transactions;
     limited.outrun_scan();
     let key = |database| RecordKey::of(serving().key_hash(database), b"k");
     let refusal = RangeRefusal::Frozen(key(0).point().slot()).text_for_router();
@@ -233,13 +232,4 @@ fn the_key_counts_fill_a_database_until_it_is_measured() {
         assert!(!limited.write("SET k").contains(FULL));
         assert_eq!(limited.n_evicted(), 0);
     }
-}
-
-#[test]
-fn limits_wait_for_the_finalization() {
-    let mut limited = Limited::new("noeviction");
-    limited.shard.executor.data.quotas = Quotas::default();
-    limited.shard.publish(&serving_at(ClusterVersion::V0_4));
-    limited.poll(DatabaseSize::of(LIMIT_BYTES, false));
-    assert_eq!(limited.shard.reply("SET k 1"), Reply::Ok);
 }

@@ -51,9 +51,7 @@ fn chunks_cover_the_ring_exactly_once() {
     keys.sort_unstable();
     keys.dedup();
     assert_eq!((n_found, keys.len()), (98, 98));
-    // Later versions flush in one step.
-    fixture.publish(&serving_at(ClusterVersion::V0_2));
-    assert_eq!(sum(&run_all_chunks(&mut fixture, "RINGKV.FLUSH", "7")), 98);
+    run_all_chunks(&mut fixture, "RINGKV.FLUSH", "7");
     assert_eq!(sum(&run_all_chunks(&mut fixture, "RINGKV.COUNT", "1000")), 0);
 }
 
@@ -86,13 +84,11 @@ fn a_chunk_stops_before_a_blocked_range() {
     assert!(matches!(fixture.run(&count), CommandOutcome::Hold(Hold::RangeTable(_))));
     assert_eq!(fixture.call_as_router(&count), frozen);
     assert_eq!(fixture.call_as_router("SET key3 w"), frozen);
-    fixture.publish(&serving_at(ClusterVersion::V0_2));
-    let flush = format!("RINGKV.FLUSH {} 1000", range_text(RingRange::FULL));
-    assert_eq!(chunk(&mut fixture, &flush).0, range_of("key3").start().to_string());
-    assert_eq!(fixture.call("GET key3"), "\"v\"");
+    fixture.publish(&serving());
+    let count = format!("RINGKV.COUNT {} 1000", range_text(RingRange::FULL));
+    assert_eq!(chunk(&mut fixture, &count).0, range_of("key3").start().to_string());
     // The range is not blocked on other connections.
-    assert!(fixture.call(&flush).starts_with("[(nil), "));
-    assert_eq!(fixture.call("GET key3"), "(nil)");
+    assert_eq!(fixture.call(&count), "[(nil), 10]");
 }
 
 #[test]
@@ -128,12 +124,10 @@ fn a_chunk_covers_one_database_unless_it_flushes_all() {
     assert_eq!(fixture.call_as_router(&format!("RINGKV.COUNT {whole} 10")), "[(nil), 2]");
     let scan = format!("RINGKV.IN 16 RINGKV.SCAN {whole} 10");
     assert_eq!(fixture.call_as_router(&scan), "[(nil), [\"k0\"]]");
-    fixture.publish(&serving_at(ClusterVersion::V0_2));
-    assert_eq!(
-        fixture.call_as_router(&format!("RINGKV.IN 1 RINGKV.FLUSH {whole} 10")),
-        "[(nil), 3]"
-    );
-    assert_eq!(fixture.call_as_router(&format!("RINGKV.FLUSH {whole} 10 ALL")), "[(nil), 2]");
+    fixture.call_as_router(&format!("RINGKV.IN 1 RINGKV.FLUSH {whole} 10"));
+    assert_eq!([0, 1].map(|one| count(&mut fixture, one)), ["[(nil), 2]", "[(nil), 0]"]);
+    fixture.call_as_router(&format!("RINGKV.FLUSH {whole} 10 ALL"));
+    assert_eq!(count(&mut fixture, 0), "[(nil), 0]");
     assert_eq!(count(&mut fixture, 16), "[(nil), 1]", "internal databases are not flushed");
     for line in ["RINGKV.IN 1 PING", "RINGKV.IN x GET k", "RINGKV.IN 1 RINGKV.IN 1 GET k"] {
         assert!(fixture.call_as_router(line).starts_with("ERR RINGKV.IN takes"), "{line}");

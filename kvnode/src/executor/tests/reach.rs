@@ -5,9 +5,8 @@ use super::*;
 /// Declares the key a, and also writes b.
 const SCRIPT: &str = "EVAL redis.call('INCR','a')redis.call('INCR','b') 1 a";
 
-fn upgraded(range_table: &RangeTable) -> Fixture {
+fn shard_with(range_table: &RangeTable) -> Fixture {
     let mut shard = Fixture::new();
-    shard.router.version = Version::NEWEST;
     shard.publish(range_table);
     shard
 }
@@ -16,7 +15,7 @@ fn upgraded(range_table: &RangeTable) -> Fixture {
 fn a_request_that_leaves_its_slot_goes_back_to_its_router() {
     let slot = range_text(range_of("a").start().slot());
     for line in [SCRIPT, &format!("RINGKV.IN 0 RINGKV.EXEC 0 4 {SCRIPT}"), "SORT {a}l BY w*"] {
-        let mut shard = upgraded(&serving());
+        let mut shard = Fixture::new();
         shard.call("RPUSH {a}l x");
         assert!(shard.call_as_router(line).ends_with(&format!("FROZEN {slot} ESCAPED")), "{line}");
         assert!(shard.call_as_router("GET a").ends_with(&format!("FROZEN {slot}")));
@@ -25,20 +24,15 @@ fn a_request_that_leaves_its_slot_goes_back_to_its_router() {
 }
 
 #[test]
-fn leaving_the_slot_is_an_error_unless_router_and_ring_support_transactions() {
-    for is_new_router in [false, true] {
-        let mut shard = upgraded(&serving());
-        shard.router.version = if is_new_router { Version::NEWEST } else { Version::Resp3 };
-        let version = if is_new_router { ClusterVersion::V0_2 } else { ClusterVersion::NEWEST };
-        shard.publish(&serving_at(version));
-        assert!(shard.call_as_router(SCRIPT).contains("may only use its KEYS"));
-        assert!(shard.call(&format!("RINGKV.ALONE 0 {SCRIPT}")).contains("may only use its KEYS"));
-    }
+fn leaving_the_slot_is_an_error_without_a_router() {
+    let mut shard = Fixture::new();
+    assert!(shard.call(SCRIPT).contains("may only use its KEYS"));
+    assert!(shard.call(&format!("RINGKV.ALONE 0 {SCRIPT}")).contains("may only use its KEYS"));
 }
 
 #[test]
 fn a_request_that_runs_alone_may_use_all_served_keys() {
-    let mut shard = upgraded(&serving());
+    let mut shard = Fixture::new();
     for line in [SCRIPT, "RPUSH l a b", "SORT l BY * GET * STORE m", "RENAME m n"] {
         shard.call_as_router(&format!("RINGKV.ALONE 0 {line}"));
     }
@@ -50,7 +44,7 @@ fn a_request_that_runs_alone_may_use_all_served_keys() {
 #[test]
 fn a_request_that_runs_alone_is_declined_without_blocking_a_range() {
     for range_table in [frozen("b"), without("b")] {
-        let mut shard = upgraded(&range_table);
+        let mut shard = shard_with(&range_table);
         shard.call("RPUSH l b");
         for line in [SCRIPT, "MSETNX a 1 b 2", "SORT l BY * STORE a"] {
             assert!(shard.call_as_router(&format!("RINGKV.ALONE 0 {line}")).ends_with(DECLINED));

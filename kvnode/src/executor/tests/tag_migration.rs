@@ -18,7 +18,9 @@ fn migrating(part: u16) -> HashTags {
 
 impl Fixture {
     fn publish_tags(&mut self, ring_epoch: u64, hash_tags: HashTags) {
-        self.publish(&RangeTable { ring_epoch, hash_tags, ..serving() });
+        let is_migrating = matches!(hash_tags, HashTags::Migrating(_));
+        let admission = if is_migrating { Admission::Migrating } else { Admission::Admitted };
+        self.publish(&RangeTable { admission, ring_epoch, hash_tags, ..serving() });
     }
 
     fn migrate(&mut self, ring_epoch: u64, step: TagStep) -> Result<TagResponse, CommandError> {
@@ -29,7 +31,7 @@ impl Fixture {
 }
 
 #[test]
-fn migrated_keys_are_served_before_and_after_the_move() {
+fn keys_move_whole_while_no_client_is_served() {
     let mut fixture = Fixture::new();
     fixture.publish_tags(1, HashTags::Off);
     let (key, other) = (key_in(9), key_in(10));
@@ -43,15 +45,11 @@ fn migrated_keys_are_served_before_and_after_the_move() {
         assert_eq!(fixture.call(&line), response, "{line}");
     }
     fixture.publish_tags(2, migrating(9));
-    for command in ["GET", "DEL", "TTL"] {
-        let line = format!("{command} {key}");
-        assert!(matches!(fixture.run(&line), CommandOutcome::Hold(Hold::RangeTable(_))), "{line}");
-        assert!(fixture.call_as_router(&line).contains("FROZEN"), "{line}");
-    }
     let flush = format!("RINGKV.FLUSH {} 9", range_text(RingRange::FULL));
-    assert!(fixture.call_as_router(&flush).contains("FROZEN"));
-    fixture.router.resume(RingRange::FULL);
-    assert_eq!(fixture.call(&format!("GET {other}")), "\"stays\"");
+    for line in [format!("GET {other}"), format!("DEL {key}"), flush] {
+        fixture.router.resume(RingRange::FULL);
+        assert!(fixture.call_as_router(&line).starts_with("LOADING the data is being"), "{line}");
+    }
     let taken = fixture.migrate(2, TagStep::Take { from: Point::MIN }).expect("taken");
     assert_eq!((taken.records.len(), taken.next), (2, None));
     for _ in 0..2 {
@@ -61,12 +59,11 @@ fn migrated_keys_are_served_before_and_after_the_move() {
     let rest = fixture.migrate(2, TagStep::Take { from: Point::MIN }).expect("taken");
     assert_eq!(rest, TagResponse::default());
 
-    fixture.publish_tags(3, migrating(10));
+    fixture.publish_tags(3, HashTags::On);
     assert_eq!(fixture.call(&format!("GET {key}")), "\"value\"");
     assert_eq!(fixture.call(&format!("PEXPIRETIME {key}")), "99999999999999");
     fixture.call("SELECT 3");
     assert_eq!(fixture.call(&format!("HGET {key} field")), "\"7\"");
-    assert!(matches!(fixture.run("FLUSHALL"), CommandOutcome::RunInChunks(_)));
 }
 
 #[test]

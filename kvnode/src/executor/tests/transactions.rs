@@ -20,7 +20,7 @@ use super::*;
 const ELSEWHERE: Point = Point::MIN;
 
 fn shard() -> Fixture {
-    Fixture::new().upgraded()
+    Fixture::new()
 }
 
 fn key(name: &str) -> RecordKey {
@@ -79,12 +79,6 @@ fn command_of(id: u64, request: &Request) -> Command {
 }
 
 impl Fixture {
-    fn upgraded(mut self) -> Self {
-        self.router.version = Version::Transactions;
-        self.publish(&serving());
-        self
-    }
-
     fn run_step(&mut self, id: u64, request: &Request) -> CommandOutcome {
         let command = command_of(id, request);
         self.executor.execute(&mut self.router, &command, Prefetch::NotStarted, ServerInfo::default)

@@ -5,7 +5,7 @@ use commands::{CommandError, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use planted::Bug;
 use resp::redis::{EventClasses, KeyEvent};
-use ring::{ClusterVersion, PageRange};
+use ring::PageRange;
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
 
 use super::paged_keys::pages_of;
@@ -59,10 +59,6 @@ impl Keyspace for Transaction<'_> {
 
     fn new_generation(&mut self) -> u64 {
         self.data.clock.next_version()
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.data.cluster_version
     }
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {

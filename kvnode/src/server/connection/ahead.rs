@@ -1,7 +1,7 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
 use resp::{Command, Decoded};
-use router_protocol::{Header, Version, legacy, overtaking};
+use router_protocol::{Header, legacy, overtaking};
 use tokio::time::Instant;
 
 use super::super::lookahead::Queued;
@@ -78,7 +78,7 @@ impl Connection {
         let time = executor.take_execution_time().filter(|_| header.is_some());
         drop(executor);
         let Some((reply, batch)) = finished else { return false };
-        if let Some(time) = time.filter(|_| self.session.version >= Version::Headers) {
+        if let Some(time) = time {
             self.output.push(0, 0, |out| time.encode(out));
         }
         let n_overtaken = usize::from(self.held.is_some()) + self.lookahead.len();

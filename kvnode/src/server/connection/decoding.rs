@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use resp::{Command, Decoded, ProtocolError};
-use router_protocol::{Version, digests, legacy, read_header};
+use router_protocol::{digests, legacy, read_header};
 
 use super::Connection;
 use crate::memory::UNCOUNTED_BYTES;
@@ -12,8 +12,7 @@ impl Connection {
     /// request takes its buffer with it, so that both are freed.
     #[inline]
     pub(super) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
-        if self.session.version >= Version::Headers
-            && !read_header(&mut self.input, &self.decoder, &mut self.header)
+        if self.session.is_router && !read_header(&mut self.input, &self.decoder, &mut self.header)
         {
             return Ok(None);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use resp::commands::Id;
 use resp::redis::{ErrorKind, Reply};
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
-use router_protocol::{Version, exec};
+use router_protocol::exec;
 use shard_api::delta::Tag;
 use store::BatchNo;
 use tokio::time::Instant;
@@ -142,15 +142,13 @@ impl Connection {
         }
         if let Some(time) = executor.take_execution_time()
             && let CommandOutcome::Reply(_, batch) = outcome
-            && self.session.version >= Version::Headers
             && self.session.header.is_some()
         {
             self.output.push(batch, executor.released_batch(), |out| time.encode(out));
         }
         // A held or queued command would run before those in the input.
         if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {
-            let has_headers =
-                self.session.version >= Version::Headers && self.decoder.is_at_start();
+            let has_headers = self.session.is_router && self.decoder.is_at_start();
             executor.preload(self.session.client.database(), &self.input, has_headers);
         }
         if !was_router && self.session.is_router && thread.config.adapts_value_limit {

@@ -76,12 +76,12 @@ fn a_changed_password_applies_to_new_logins() {
 fn a_router_authenticates_with_its_token() {
     let (config, _dir) = with_password(Some("t0ken"));
     with_server(config, async |server| {
-        let hello = &server.hello;
+        let hello = |token: &str| server.hello.replace("  ", &format!(" {token} "));
         let exchange = [
-            (&**hello, "-WRONGTOKEN"),
-            (&format!("{hello} other"), "-WRONGTOKEN"),
+            (&*server.hello, "-WRONGTOKEN"),
+            (&hello("other"), "-WRONGTOKEN"),
             ("GET k", "-NOAUTH"),
-            (&format!("{hello} t0ken"), "+OK ALWAYS"),
+            (&hello("t0ken"), super::WELCOME),
             ("SET k v", "+OK"),
         ];
         server.connect().await.check(&exchange).await;

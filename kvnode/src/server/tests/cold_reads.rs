@@ -276,7 +276,7 @@ fn a_command_fails_without_effect_if_the_disk_hangs() {
 fn a_router_is_refused_behind_a_command_that_has_timed_out() {
     with_server(Config { hold_wait: Duration::from_millis(20), ..config() }, async |server| {
         let mut router = fill(server, 1).await;
-        router.call(&format!("{}  RESP3 TXN 1000 MICROS 5", server.hello)).await;
+        router.call(&server.hello).await;
         evict_and_stall(server);
         let header = Header { point: Point::of(b"k0"), ..Header::new(0, Caller::default()) };
         router.write(&header.encode()).await;

@@ -84,11 +84,11 @@ fn requiring_tls_drains_only_the_plaintext_connections() {
         for _ in 0..2 {
             tls.replace(certificates.settings(Mode::Off));
             let (mut router, mut client) = (server.connect().await, server.connect().await);
-            router.check(&[(&server.hello, "+OK ALWAYS")]).await;
+            router.check(&[(&server.hello, super::WELCOME)]).await;
             client.check(&[("SET k u", "+OK")]).await;
             tls.replace(certificates.settings(Mode::Accept));
             let mut secure = server.connect_with(&dialer).await;
-            secure.check(&[(&server.hello, "+OK ALWAYS")]).await;
+            secure.check(&[(&server.hello, super::WELCOME)]).await;
             tls.replace(certificates.settings(Mode::Use));
             server.engine.hold();
             let n_commands = server.metrics.total_commands();
@@ -111,7 +111,7 @@ fn held_plaintext_commands_are_not_executed_once_tls_is_required() {
     let tls = certificates.tls(Mode::Use);
     with_server(Config { pending_bytes_max: 1, ..config_with(&tls) }, async |server| {
         let (mut router, mut client) = (server.connect().await, server.connect().await);
-        router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k u", "+OK")]).await;
+        router.check(&[(&server.hello, super::WELCOME), ("SET k u", "+OK")]).await;
         server.engine.hold();
         router.send(&["SET k v", "SET k w"]).await;
         server.wait_for_held(1).await;

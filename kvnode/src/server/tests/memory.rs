@@ -51,7 +51,7 @@ fn a_request_that_finds_no_memory_is_handed_back_to_its_router() {
     with_server(Config { stall_wait: Duration::from_millis(1), ..config }, async |server| {
         let other_work = memory.shared.charge(memory.shared.capacity());
         let mut router = server.connect().await;
-        router.check(&[(&server.hello, "+OK ALWAYS")]).await;
+        router.check(&[(&server.hello, super::WELCOME)]).await;
         router.send(&["SET k before", &large_set(), "SET k after"]).await;
         router.expect_replies(&["+OK", BYE, "closed"]).await;
         assert_eq!(memory.overflow.used(), 0);

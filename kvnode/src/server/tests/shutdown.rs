@@ -38,7 +38,7 @@ fn drain_waits_for_a_partial_command() {
 fn a_router_is_notified_and_served_until_it_disconnects() {
     with_server(config(), async |server| {
         let (mut router, mut late) = (server.connect().await, server.connect().await);
-        router.check(&[(&server.hello, "+OK ALWAYS")]).await;
+        router.check(&[(&server.hello, super::WELCOME)]).await;
         late.check(&[("PING", "+PONG")]).await;
         server.engine.hold();
         router.send(&["SET k v"]).await;
@@ -59,7 +59,7 @@ fn a_router_is_notified_and_served_until_it_disconnects() {
 fn a_router_that_stays_connected_receives_bye() {
     with_server(config(), async |server| {
         let mut router = server.connect().await;
-        router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k v", "+OK")]).await;
+        router.check(&[(&server.hello, super::WELCOME), ("SET k v", "+OK")]).await;
         // A partially received command is not executed.
         router.write(b"*2\r\n$3\r\nDEL\r\n$1\r\n").await;
         server.drain.start();
@@ -95,7 +95,7 @@ fn shutdown_finishes_accepted_commands() {
 fn a_held_router_command_gets_bye_instead_of_an_error() {
     with_server(Config { pending_bytes_max: 1, ..config() }, async |server| {
         let mut router = server.connect().await;
-        router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k u", "+OK")]).await;
+        router.check(&[(&server.hello, super::WELCOME), ("SET k u", "+OK")]).await;
         server.engine.hold();
         router.send(&["SET k v", "SET k w", "SET l w"]).await;
         server.wait_for_held(1).await;

@@ -11,7 +11,7 @@ use super::*;
 
 async fn connect_router(server: &Harness) -> Client {
     let mut router = server.connect().await;
-    router.check(&[(&format!("{}  RESP3 TXN", server.hello), "~+OK")]).await;
+    router.check(&[(&server.hello, super::WELCOME)]).await;
     router
 }
 
@@ -49,7 +49,7 @@ fn finish(key: &RecordKey) -> Request {
 #[test]
 fn finishing_wakes_routers_and_direct_clients() {
     with_server(config(), async |server| {
-        server.publish(RangeTable { version: ring::ClusterVersion::NEWEST, ..serving() }).await;
+        server.publish(serving()).await;
         let mut owner = connect_router(server).await;
         let mut router = connect_router(server).await;
         let mut client = server.connect().await;
@@ -69,7 +69,7 @@ fn finishing_wakes_routers_and_direct_clients() {
 fn a_lone_finish_replies_after_an_fsync_in_any_durability_mode() {
     for durability in [Durability::Always, Durability::EverySec] {
         with_server(Config { store: StoreConfig::small(durability), ..config() }, async |server| {
-            server.publish(RangeTable { version: ring::ClusterVersion::NEWEST, ..serving() }).await;
+            server.publish(serving()).await;
             let mut router = connect_router(server).await;
             let key = RecordKey::new(b"a");
             while !prepare_removal(&mut router, &key).await {}

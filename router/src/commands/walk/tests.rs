@@ -37,7 +37,7 @@ fn args(frame: &Bytes) -> (RingRange, usize, Vec<String>) {
 struct Ring {
     keys: BTreeSet<u128>,
     /// The owner of each range, by its last point.
-    owners: BTreeMap<u128, Target>,
+    owners: BTreeMap<u128, ShardIndex>,
     /// How many keys a shard examines in one chunk at most.
     max_examined: usize,
     /// Picks the order of the replies, and which chunks are refused because a range has moved.
@@ -52,8 +52,7 @@ impl Ring {
     /// Each shard has 100 ranges.
     fn even(n_shards: u32, n_keys: u32) -> Self {
         let point = |number: u32| Point::of(&number.to_be_bytes());
-        let owner =
-            |n: u32| (point(!n).slot().last().0, Target { shard: n % n_shards, takes_lists: true });
+        let owner = |n: u32| (point(!n).slot().last().0, n % n_shards);
         Self {
             keys: (0..n_keys).map(|number| point(number).0).collect(),
             owners: (0..100 * n_shards).map(owner).collect(),
@@ -65,7 +64,7 @@ impl Ring {
     fn round(&self, walk: &mut Walk, now: Instant) -> Vec<(ShardIndex, u32, Bytes)> {
         let locate = |point: Point| {
             let found = self.owners.range(point.0..).next().map(|(last, it)| (*it, Point(*last)));
-            Ok::<_, ()>(found.unwrap_or((Target { shard: 0, takes_lists: true }, Point::MAX)))
+            Ok::<_, ()>(found.unwrap_or((0, Point::MAX)))
         };
         walk.take_round(now, locate).expect("a round")
     }
@@ -73,12 +72,8 @@ impl Ring {
     /// Like a shard, returns a limited batch but never splits keys that share their upper 64 bits.
     fn run(&mut self, frame: &Bytes) -> Bytes {
         let command = Command::from_frame(frame).expect("a command");
-        let list = ListRequest::parse(&command).filter(|_| command.name_is("RINGKV.LIST"));
-        let ListRequest { ranges, max_examined, max_found } = list.clone().unwrap_or_else(|| {
-            let (range, max_examined, _) = args(frame);
-            let max_found = if command.name_is("RINGKV.COUNT") { 0 } else { usize::MAX };
-            ListRequest { ranges: vec![range], max_examined, max_found }
-        });
+        let ListRequest { ranges, max_examined, max_found } =
+            ListRequest::parse(&command).expect("a listing");
         let (options, _) = ScanOptions::parse(&command, 4).expect("options");
         let mut found = ListReply { keys: vec![Vec::new(); ranges.len()], ..ListReply::default() };
         let mut previous = None;
@@ -98,16 +93,9 @@ impl Ring {
         }
         self.n_chunks += 1;
         self.n_examined += found.n_examined;
-        if list.is_some() {
-            let mut out = BytesMut::new();
-            found.into_reply().encode(&mut out, Protocol::Resp2);
-            out.freeze()
-        } else if max_found == 0 {
-            reply(found.next, Value::Integer(found.n_examined as i64))
-        } else {
-            let keys = found.keys.concat().into_iter().map(|key| Value::Bulk(Some(key)));
-            reply(found.next, Value::Array(Some(keys.collect())))
-        }
+        let mut out = BytesMut::new();
+        found.into_reply().encode(&mut out, Protocol::Resp2);
+        out.freeze()
     }
 
     fn drive(&mut self, mut walk: Walk) -> Value {
@@ -121,7 +109,7 @@ impl Ring {
                 let choice = self.choices.pop().unwrap_or(1);
                 let (shard, number, frame) = round.swap_remove(choice % round.len());
                 if choice.is_multiple_of(3) {
-                    self.owners.insert((choice as u128) << 84, Target { shard, takes_lists: true });
+                    self.owners.insert((choice as u128) << 84, shard);
                     walk.requeue(number);
                 } else {
                     walk.on_reply(number, &self.run(&frame));
@@ -167,8 +155,7 @@ fn rings() -> impl Strategy<Value = Ring> {
     let parts = (0..20_u128, 0..3_u128, 0..4_u128);
     let point = parts.prop_map(|(cursor, half, low)| (cursor << 88) | (half << 64) | low);
     let keys = prop::collection::btree_set(point.clone(), 0..80);
-    let target = (0..4_u32).prop_map(|shard| Target { shard, takes_lists: shard < 3 });
-    let owners = prop::collection::btree_map(point, target, 0..60);
+    let owners = prop::collection::btree_map(point, 0..4_u32, 0..60);
     let choices = prop::collection::vec(0..320_usize, 0..100);
     (keys, owners, choices, 0..2_u32).prop_map(|(keys, owners, choices, delay)| Ring {
         keys,
@@ -282,18 +269,18 @@ fn a_flush_takes_one_chunk_for_each_shard_and_covers_no_range_twice() {
     let range = |n: u128| RingRange::new(Point(10 * n), Point(10 * n + 5)).expect("a range");
     let owned: RangeSet = (0..3).map(range).collect();
     let mut walk = Walk::flush(false);
-    let (refused, _) = walk.take_flush(&owned, true).expect("a chunk");
-    let (other, _) = walk.take_flush(&owned.complement(), true).expect("a chunk");
+    let (refused, _) = walk.take_flush(&owned).expect("a chunk");
+    let (other, _) = walk.take_flush(&owned.complement()).expect("a chunk");
     assert_eq!(walk.next_start(), None);
     walk.on_reply(other, &reply(None, Value::Integer(0)));
     walk.requeue(refused);
 
     // The other shard has taken over the whole ring.
-    let (number, frame) = walk.take_flush(&RangeSet::full(), true).expect("a chunk");
+    let (number, frame) = walk.take_flush(&RangeSet::full()).expect("a chunk");
     let more = [10, 15, 20, 25].map(|point| Point(point).to_string());
     assert_eq!(args(&frame), (range(0), FLUSH_CHUNK, more.to_vec()));
     walk.on_reply(number, &reply(Some(Point(20)), Value::Integer(0)));
-    let (number, frame) = walk.take_flush(&RangeSet::full(), true).expect("a chunk");
+    let (number, frame) = walk.take_flush(&RangeSet::full()).expect("a chunk");
     assert_eq!(args(&frame), (range(2), FLUSH_CHUNK, Vec::new()));
     walk.on_reply(number, &Bytes::from_static(b"-ERR failed\r\n"));
     let Value::Error(error) = finish(walk) else { panic!("not an error") };

@@ -243,8 +243,7 @@ impl Accounting<'_> {
         let is_exec = command.name_is("EXEC");
         let size = if is_exec {
             let overhead = queued.iter().map(|it| footprint(it) - it.raw().len()).sum::<usize>();
-            let repeated = self.thread.repeated_scripts();
-            held + overhead + self.thread.scripts.expansion_bytes(queued, repeated)
+            held + overhead + self.thread.scripts.expansion_bytes(queued)
         } else {
             held - len + footprint(&command)
         };

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use invariant::invariant;
 use resp::{PIECE_BYTES, Rope};
-use ring::Feature;
 
 use super::entry::{Scope, Work};
 use super::halt::Halt;
@@ -60,11 +59,10 @@ impl ClientState {
                 self.requeue(position, part, WaitReason::Escaped);
             }
             RequestOutcome::Retry(WaitReason::Escaped)
-                if self.thread.allows(Feature::Transactions)
-                    && self
-                        .pipeline
-                        .entry(position)
-                        .is_some_and(|it| matches!(it.work, Work::One { .. })) =>
+                if self
+                    .pipeline
+                    .entry(position)
+                    .is_some_and(|it| matches!(it.work, Work::One { .. })) =>
             {
                 self.widen(position);
             }
@@ -222,7 +220,7 @@ impl ClientState {
         }
         if reason == WaitReason::Locked {
             let wait = entry.record_wait(reason, now);
-            wait.lock_refusals += u32::from(self.thread.allows(Feature::Transactions));
+            wait.lock_refusals += 1;
             return self.retry.wait_for_lock(now);
         }
         entry.record_wait(reason, now);

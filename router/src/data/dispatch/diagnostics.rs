@@ -7,10 +7,10 @@ use std::rc::{Rc, Weak};
 use resp::Command;
 use resp::commands::{Role, arity_error};
 use resp::redis::{NOT_AN_INTEGER, Reply, SLOW_THRESHOLD_SETTING, Session, parse_integer};
-use ring::{ClusterVersion, Feature};
+use ring::Feature;
 use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::data::cancellation::cancel_on_shards;
 use crate::data::client::{Client, Connection, DeferredReply};
@@ -18,10 +18,7 @@ use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
 use crate::data::worker::Worker;
 use crate::peers::filter::ClientFilter;
-use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request, Response};
-
-const NOT_UPGRADED: &str = "other routers can be reached once every shard and router has been \
-    upgraded; finish the upgrade";
+use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request};
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 
@@ -57,7 +54,7 @@ pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thr
         let response = thread.request(request).await;
         let count = response.count;
         if response.is_partial && !(is_unique && count > 0) {
-            return Err(incomplete(&thread, &format!("killed at least {count} clients")));
+            return Err(incomplete(&format!("killed at least {count} clients")));
         }
         match count {
             0 if is_old_form => Err("ERR No such client".into()),
@@ -74,7 +71,7 @@ pub(super) fn kill_scripts(session: &Session, worker: &Worker) -> DeferredReply 
     let on_shards =
         cancel_on_shards(Cancellation::Scripts { user }, &worker.table(), &thread.config);
     Box::pin(async move {
-        let on_routers = ask_routers(Request::KillScripts { user }, &thread);
+        let on_routers = thread.request(Request::KillScripts { user });
         let (on_shards, on_routers) = tokio::join!(on_shards, on_routers);
         match (on_shards.count, on_routers.count, on_shards.is_partial) {
             (0, 0, false) => Err(NOT_BUSY.into()),
@@ -93,7 +90,7 @@ pub(super) fn set_slow_threshold(command: &Command, thread: &Rc<Thread>) -> Plan
     let micros = command.arg(3).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
     let thread = Rc::clone(thread);
     Ok(Box::pin(async move {
-        ask_routers(Request::SetSlowThreshold(micros), &thread).await;
+        thread.request(Request::SetSlowThreshold(micros)).await;
         Ok(Reply::Ok)
     }))
 }
@@ -102,20 +99,15 @@ pub(super) fn set_slow_threshold(command: &Command, thread: &Rc<Thread>) -> Plan
 pub(super) fn flush_scripts(thread: &Rc<Thread>) -> DeferredReply {
     let thread = Rc::clone(thread);
     Box::pin(async move {
-        let is_partial = ask_routers(Request::FlushScripts, &thread).await.is_partial;
+        let is_partial = thread.request(Request::FlushScripts).await.is_partial;
         // A write that is in flight could otherwise bring its script back after the flush.
         thread.scripts.await_storing().await;
-        // In an older cluster, only this router is asked.
-        if is_partial && thread.version.get() >= ClusterVersion::V0_5 {
-            return Err(incomplete(&thread, "flushed the scripts of some routers"));
+        // A router of release 0.5.0 never responds.
+        if is_partial && thread.allows(Feature::ScriptFlushes) {
+            return Err(incomplete("flushed the scripts of some routers"));
         }
         Ok(Reply::Ok)
     })
-}
-
-async fn ask_routers(request: Request, thread: &Thread) -> Response {
-    let deadline = Instant::now() + thread.config.peer_timeout();
-    thread.router.peers.request_since_0_5(request, thread.version.get(), deadline).await
 }
 
 pub(super) fn unblock_client(command: &Command, thread: &Rc<Thread>) -> Plan {
@@ -131,7 +123,7 @@ pub(super) fn unblock_client(command: &Command, thread: &Rc<Thread>) -> Plan {
     let thread = Rc::clone(thread);
     Ok(Box::pin(async move {
         match thread.deliver(id, ClientMessage::Unblock { is_error }).await {
-            Receipt::Unknown => Err(incomplete(&thread, "the client may still be blocked")),
+            Receipt::Unknown => Err(incomplete("the client may still be blocked")),
             receipt => Ok(Reply::flag(receipt == Receipt::Delivered)),
         }
     }))
@@ -146,9 +138,6 @@ pub(super) fn start_monitor(
 ) -> Plan {
     if !connection.is_stream() {
         return Err("ERR MONITOR needs a RESP connection; use a Redis client".into());
-    }
-    if !thread.allows(Feature::Redis74) {
-        return Err(format!("ERR MONITOR is not available yet: {NOT_UPGRADED}").into());
     }
     let id = session.id();
     let thread = Rc::clone(thread);
@@ -180,10 +169,6 @@ async fn renew_leases(client: Weak<Client>, id: u64, thread: Rc<Thread>) {
 }
 
 /// The error for a command that may not have reached every router.
-fn incomplete(thread: &Thread, outcome: &str) -> Cow<'static, str> {
-    if thread.allows(Feature::Redis74) {
-        format!("TRYAGAIN {outcome}, but some router did not respond; try again").into()
-    } else {
-        format!("ERR {outcome}; {NOT_UPGRADED}").into()
-    }
+fn incomplete(outcome: &str) -> Cow<'static, str> {
+    format!("TRYAGAIN {outcome}, but some router did not respond; try again").into()
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use resp::Command;
 use resp::commands::{Id, lookup, unknown_command_error};
 use resp::redis::{JSON_DOCUMENTS, Reply, execute_server_command, probes_for_json};
-use ring::Feature;
 use tokio::time::timeout;
 
 use super::tracking::await_setting;
@@ -101,11 +100,6 @@ async fn write(is_on: bool, worker: &Worker) -> Result<Reply, Cow<'static, str>>
     // Another thread may have had its first table earlier.
     if !worker.knows_shards() {
         return Err(UNKNOWN.into());
-    }
-    match thread.version.get().require(Feature::Documents) {
-        Ok(()) => {}
-        Err(why) if is_on => return Err(format!("ERR JSON documents are {why}").into()),
-        Err(_) => return Ok(Reply::Ok),
     }
     let setting = thread.router.documents.change(is_on, thread.clock.unix_ms());
     worker.messaging.spread_documents(setting);

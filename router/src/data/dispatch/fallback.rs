@@ -1,7 +1,5 @@
 //! Shell. Handles a request across shards that cannot run as a transaction.
 
-use resp::redis::Reply;
-use ring::Feature;
 use runner::Request;
 
 use super::DispatchContext;
@@ -12,8 +10,7 @@ use crate::data::client::{ClientState, Work};
 use crate::error_replies::with_advice_to_split;
 
 impl ClientState {
-    /// Handles a request that is too large for a transaction, or was accepted before the router
-    /// learned that the cluster has none. Returns `None` for any other request.
+    /// Handles a request that is too large for a transaction. Returns `None` for any other request.
     pub(super) fn fall_back(
         &mut self,
         position: usize,
@@ -21,22 +18,16 @@ impl ClientState {
     ) -> Option<SendResult> {
         let entry = self.pipeline.entry(position)?;
         let Work::Spanning(spanning) = &entry.work else { return None };
-        let too_large = spanning.too_large.clone();
-        if too_large.is_none() && self.thread.allows(Feature::Transactions) {
-            return None;
-        }
+        let error = spanning.too_large.clone()?;
         let hash = self.routing.key_hash(entry.database);
-        match (split(&spanning.request, hash), too_large) {
+        match split(&spanning.request, hash) {
             // A RENAME in steps is still atomic.
-            (Ok(work), None) | (Ok(work @ Work::Task(_)), Some(_)) => {
-                self.pipeline.replace_work(position, hash.database, work);
-            }
-            (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
-            (Ok(work @ Work::Gather(_)), Some(_)) if self.thread.config.split_multi_key => {
+            Some(work @ Work::Task(_)) => self.pipeline.replace_work(position, hash.database, work),
+            Some(work) if self.thread.config.split_multi_key => {
                 self.thread.counters.transactions.splits.add(1);
                 self.pipeline.replace_work(position, hash.database, work);
             }
-            (parts, Some(error)) => {
+            parts => {
                 let request = request_of(entry, &self.routing, ctx.worker)?;
                 if self.run_without_copies(position, &request, ctx) {
                     return Some(SendResult::Stalled);
@@ -47,8 +38,7 @@ impl ClientState {
                     request.body().commands(),
                     String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
                 );
-                let can_be_split = matches!(parts, Ok(Work::Gather(_)));
-                let error = if can_be_split { with_advice_to_split(&error) } else { error };
+                let error = if parts.is_some() { with_advice_to_split(&error) } else { error };
                 self.halt_behind(position);
                 self.complete(position, error.into());
             }

@@ -201,7 +201,7 @@ impl ClientState {
         let was_locked = self.session.is_locked();
         let mut refused_name = None;
         let check = |name: &[u8], given: &[u8]| {
-            let result = self.thread.accounts.check(name, given, self.thread.version.get());
+            let result = self.thread.accounts.check(name, given);
             refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
             if let PasswordCheck::Correct(user) = &result
                 && self.user_permit.as_ref().is_none_or(|permit| permit.user() != user.name)

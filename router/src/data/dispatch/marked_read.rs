@@ -94,7 +94,7 @@ fn group_by_shard(gather: &mut Gather, for_reads: bool, ctx: &DispatchContext) -
         let ResolvedOwner { shard, upstream, .. } = ctx.worker.owner(point, true).ok()?;
         let (upstream, keys) =
             groups.entry(shard).or_insert_with(|| (upstream.connection_for(for_reads), Vec::new()));
-        if !upstream.takes_marks() || ctx.worker.transactions.is_queued(point) {
+        if !upstream.is_connected() || ctx.worker.transactions.is_queued(point) {
             return None;
         }
         upstream.check(point, ctx.client, true).ok()?;

@@ -7,18 +7,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use planted::Bug;
 use resp::redis::{Namespace, RESTORING, Reply};
-use ring::Feature;
 use tokio::task::spawn_local;
 
 use super::DispatchContext;
-use super::pubsub::check_messaging;
 use super::refusal::refusal;
 use super::send::{SendResult, Sender, complete_later};
 use super::spanning::request_of;
 use crate::commands::blocking::Step;
 use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
 use crate::data::worker::Worker;
-use crate::error_replies::crossslot;
 use crate::memory::RETRY_DELAY;
 use crate::routing::wait_reason::WaitReason;
 
@@ -144,7 +141,6 @@ impl ClientState {
         let entry = self.pipeline.entry(position)?;
         let may_start = has_later
             && self.in_flight.count() == 0
-            && self.thread.allows(Feature::Transactions)
             && entry.wait.is_none()
             && entry.may_join_transaction(&self.routing);
         may_start.then(|| self.run_from(position, ctx)).filter(|run| *run.end() > position)
@@ -283,12 +279,9 @@ impl ClientState {
             }
             Action::Subscription(id, command) => {
                 let namespace = Namespace::of(self.thread.databases_of(&self.session));
-                let change = check_messaging(&worker).and_then(|()| {
-                    let change =
-                        self.session.subscriptions.execute(id, &command, entry.protocol, namespace);
-                    change.map_err(|error| Reply::Error(error.into()))
-                });
-                match change {
+                let change =
+                    self.session.subscriptions.execute(id, &command, entry.protocol, namespace);
+                match change.map_err(|error| Reply::Error(error.into())) {
                     Ok(change) if !change.topics.is_empty() => {
                         worker.messaging.change(self.session.id(), change, sender.start_request(0));
                         self.pipeline.hold_messages_behind(position);
@@ -355,9 +348,6 @@ impl ClientState {
         let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
         let sequence = self.pipeline.sequence_of(position);
         let reply = loop {
-            if let Err(reply) = check_messaging(ctx.worker) {
-                break reply;
-            }
             let Some(blocking) = self.pipeline.blocking_command(position) else {
                 return SendResult::Sent;
             };
@@ -376,9 +366,6 @@ impl ClientState {
             }
             if self.thread.is_restoring.get() {
                 break Reply::Error(RESTORING.into());
-            }
-            if blocking.spans_slots && !self.thread.allows(Feature::Transactions) {
-                break Reply::Error(crossslot(self.routing.key_hash(0)).into());
             }
             let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());
             if blocking.has_waited()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{DATABASES, ScriptSource, Transaction};
-use ring::{ClusterVersion, Feature, KeyHash, Point};
+use resp::redis::{CROSSSLOT, DATABASES, ScriptSource, Transaction};
+use ring::{KeyHash, Point};
 use router_protocol::digests::SCRIPT_BYTES;
 
 use super::transaction::{Placement, place, split};
@@ -22,7 +22,6 @@ use crate::routing::table::Table;
 pub(super) struct Planner {
     /// The hash function of the client's database.
     pub(super) hash: KeyHash,
-    pub(super) version: ClusterVersion,
     /// See [`crate::Config::split_multi_key`].
     pub(super) split_multi_key: bool,
     pub(super) pipeline_order: PipelineOrder,
@@ -118,7 +117,7 @@ impl Planner {
     /// Plans a request that is known to use several slots.
     pub(super) fn spanning(self, request: ClientRequest) -> Result<Work, String> {
         if !self.uses_transactions() {
-            return split(&request, self.hash);
+            return split(&request, self.hash).ok_or_else(|| CROSSSLOT.to_owned());
         }
         let script = Fingerprint::of(request.commands(), true);
         Ok(Work::spanning(request, script))
@@ -150,9 +149,9 @@ impl Planner {
         }
     }
 
-    /// Whether the client's next request may run as a transaction across shards.
+    /// Whether the request may run as a transaction across shards, unlike in a reserved database.
     fn uses_transactions(self) -> bool {
-        self.version.allows(Feature::Transactions) && self.hash.database < DATABASES
+        self.hash.database < DATABASES
     }
 }
 

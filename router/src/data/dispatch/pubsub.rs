@@ -3,7 +3,7 @@
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Namespace, Reply, Session, Subscriptions};
-use router_protocol::feed::{NOT_UPGRADED, point_of};
+use router_protocol::feed::point_of;
 
 use crate::data::client::{Accounting, Action, ClientState, Scope, Work};
 use crate::data::worker::Worker;
@@ -11,20 +11,13 @@ use crate::error_replies::MORE_MEMORY;
 
 const NEEDS_CONNECTION: &str = "ERR subscriptions need a RESP connection; use a Redis client";
 
-/// Fails while a shard may not understand pub/sub or blocking.
-pub(super) fn check_messaging(worker: &Worker) -> Result<(), Reply> {
-    if worker.messaging.is_supported() { Ok(()) } else { Err(Reply::Error(NOT_UPGRADED.into())) }
-}
-
 /// Plans a pub/sub command, or returns its error reply.
 pub(super) fn plan(
     spec: &CommandSpec,
     command: Command,
     is_stream: bool,
     accounting: &mut Accounting,
-    worker: &Worker,
 ) -> Result<Work, Reply> {
-    check_messaging(worker)?;
     if matches!(spec.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe)
         && !accounting.admit_subscriptions(&command)
     {

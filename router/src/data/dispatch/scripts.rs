@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use resp::Command;
 use resp::commands::{Id, Rights, Role};
 use resp::redis::{Reply, SCRIPT_DATABASE};
-use ring::{Feature, KeyHash};
+use ring::KeyHash;
 use tokio::time::Instant;
 
 use super::diagnostics::flush_scripts;
@@ -63,16 +63,13 @@ impl<'a> ScriptResolver<'a> {
     /// Plans the SCRIPT LOAD of a long script, which is first compiled on another thread.
     #[cold]
     fn check_then_load(&self, text: Bytes, request: ClientRequest) -> Plan {
-        if let Err(why) = self.thread.version.get().require(Feature::LargeScripts) {
-            return Err(Reply::Error(format!("ERR scripts over 64 KiB are {why}").into()));
-        }
         let check = self.thread.scripts.clone().check_long(text, self.thread.retry_timeout());
         Ok((SCRIPT_DATABASE, Work::after_task(Action::Deferred(check.boxed_local()), request)))
     }
 
     fn look_up_checked(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
         let lookups = self.thread.scripts.lookups(&request, self.rights.role);
-        if lookups.is_empty() || !self.thread.supports_databases.get() {
+        if lookups.is_empty() {
             return self.plan(request, route);
         }
         let hash = KeyHash { database: SCRIPT_DATABASE, ..self.hash };
@@ -92,9 +89,6 @@ impl<'a> ScriptResolver<'a> {
         let calls_functions = request.calls_functions();
         if !calls_functions && request.function_command().is_none() {
             return self.plan_bound(request, route);
-        }
-        if let Err(why) = self.thread.version.get().require(Feature::Redis74) {
-            return Err(Reply::Error(format!("ERR functions are {why}").into()));
         }
         // A lease needs real time. The thread's own clock stands still while the process is paused.
         if calls_functions && self.thread.scripts.functions.is_valid_at(Instant::now()) {
@@ -140,9 +134,7 @@ impl<'a> ScriptResolver<'a> {
         let scripts = &self.thread.scripts;
         let work = match request {
             ClientRequest::Transaction(mut transaction) => {
-                scripts
-                    .resolve_all(&mut transaction.commands, role, self.thread.repeated_scripts())
-                    .map_err(|error| Reply::Error(error.into()))?;
+                scripts.resolve_all(&mut transaction.commands, role);
                 planner.exec(transaction, &history, self.trials)
             }
             ClientRequest::Command(command) => {
@@ -166,7 +158,7 @@ impl<'a> ScriptResolver<'a> {
 
     fn plan_script_command(&self, command: Command) -> Plan {
         match self.thread.scripts.execute(&command).unwrap_or_else(Reply::Error) {
-            Reply::Ok if command.arg_is(1, "FLUSH") && self.thread.supports_databases.get() => {
+            Reply::Ok if command.arg_is(1, "FLUSH") => {
                 let wait = Action::Deferred(flush_scripts(self.thread));
                 Ok((SCRIPT_DATABASE, Work::after_task(wait, ClientRequest::Command(command))))
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use resp::Protocol;
 use resp::redis::{Reply, Session};
-use ring::{Feature, Point};
+use ring::Point;
 use router_protocol::attempt::{self, Mode};
 use router_protocol::{Caller, Header};
 use runner::{Body, Request};
@@ -17,7 +17,7 @@ use crate::commands::blocking::{BlockingCommand, Path};
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::spanning::Stage;
-use crate::commands::walk::{Target, Walk};
+use crate::commands::walk::Walk;
 use crate::data::client::{
     DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
     full_frame,
@@ -160,9 +160,8 @@ impl<'a> Sender<'a> {
             if !upstream.is_connected() && !upstreams.is_empty() {
                 return Err(WaitReason::ConnectionLost);
             }
-            let target = Target { shard, takes_lists: upstream.takes_compact_requests() };
             upstreams.insert(shard, upstream);
-            Ok((target, range.last()))
+            Ok((shard, range.last()))
         })?;
         for (shard, part, frame) in round {
             upstreams[&shard].send(header, &frame, self.start_request(part), false, now);
@@ -179,12 +178,10 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let &DispatchContext { client, worker, now } = self.ctx;
         while let Some(start) = walk.next_start() {
-            let ResolvedOwner { shard, upstream, range } = worker.owner(start, trust_table)?;
-            let owned = worker.flushable_ranges(shard);
-            let takes_several = owned.is_some();
-            let owned = owned.unwrap_or_else(|| range.into());
+            let ResolvedOwner { shard, upstream, .. } = worker.owner(start, trust_table)?;
+            let owned = worker.claimed_ranges(shard);
             owned.iter().try_for_each(|range| upstream.check_range(range, client))?;
-            if let Some((part, frame)) = walk.take_flush(&owned, takes_several) {
+            if let Some((part, frame)) = walk.take_flush(&owned) {
                 upstream.send(header, &frame, self.start_request(part), true, now);
             }
         }
@@ -269,8 +266,7 @@ impl<'a> Sender<'a> {
         let needs_transaction = blocking.avoids_shard()
             || !worker.table().has_one_owner(points())
             || points().any(|point| worker.transactions.is_queued(point));
-        if mode == Mode::Peek || !needs_transaction || !worker.thread.allows(Feature::Transactions)
-        {
+        if mode == Mode::Peek || !needs_transaction {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
             let caller = Caller { user: session.user_id(), databases, is_no_touch: false };
             let header = Header { client: self.client_id, ..Header::new(hash.database, caller) };

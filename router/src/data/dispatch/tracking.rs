@@ -7,7 +7,6 @@ use bytes::Bytes;
 use resp::commands::arity_error;
 use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply, Session};
 use resp::{Command, Protocol};
-use ring::Feature;
 
 use super::DispatchContext;
 use crate::commands::tracking::{Tracking, written_keys};
@@ -16,9 +15,6 @@ use crate::data::worker::Worker;
 use crate::error_replies::MORE_MEMORY;
 use crate::peers::filter::ClientFilter;
 use crate::peers::message::{ClientMessage, Receipt, Request, Response};
-
-const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are available once \
-    every shard and router has been upgraded; finish the upgrade";
 
 /// Records the keys that the client may cache after `command`, and returns the cached keys
 /// that it may write.
@@ -90,7 +86,7 @@ pub(super) fn change_tracking(
             client.state.borrow_mut().set_tracking(None, &client, &worker);
             return Ok(Reply::Ok);
         };
-        check_upgraded(&worker)?;
+        check_shards_known(&worker)?;
         if let Some(redirect) = tracking.redirect {
             check_redirect(redirect, owner, &worker).await?;
         }
@@ -121,7 +117,7 @@ pub(super) fn set_notifications(
     let classes = EventClasses::parse(command.arg(3).unwrap_or_default())?;
     let worker = Rc::clone(worker);
     Ok(Box::pin(async move {
-        check_upgraded(&worker)?;
+        check_shards_known(&worker)?;
         worker.messaging.set_notifications(classes);
         await_setting(&worker).await
     }))
@@ -135,11 +131,11 @@ pub(super) async fn await_setting(worker: &Worker) -> Result<Reply, Cow<'static,
     Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
 }
 
-fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {
+fn check_shards_known(worker: &Worker) -> Result<(), &'static str> {
     if !worker.knows_shards() {
         return Err("TRYAGAIN the router does not know the shards yet");
     }
-    if worker.thread.allows(Feature::Redis74) { Ok(()) } else { Err(NOT_UPGRADED) }
+    Ok(())
 }
 
 /// Checks that the target exists, and that it is a connection of the user `owner`, if given.

@@ -3,18 +3,13 @@
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
-use resp::redis::{LISTING_NEEDS_COLOCATION, Transaction};
+use resp::redis::Transaction;
 use ring::{KeyHash, Point};
 
 use crate::commands::merge::Gather;
 use crate::commands::request::{ClientRequest, uses_other_slots};
 use crate::commands::route::{Route, keyed};
-use crate::data::client::{Action, Scope, Work};
-use crate::error_replies::{crossslot, crossslot_remedy};
-
-const SEVERAL_DATABASES: &str = "CROSSSLOT a transaction can use several databases once the \
-    cluster has transactions across shards; nothing was applied; finish the upgrade and turn on \
-    hash tags, or send one transaction for each database";
+use crate::data::client::{Action, Work};
 
 /// Where the declared keys of a transaction are.
 pub(super) enum Placement {
@@ -43,54 +38,37 @@ pub(super) fn place(transaction: &Transaction, hash: KeyHash) -> Placement {
     if is_spanning { Placement::Spanning } else { Placement::InSlot { point, writes } }
 }
 
-/// Plans a request without a transaction across shards.
-///
-/// # Errors
-/// Returns the text of a CROSSSLOT error if the request must be atomic but cannot be.
-pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Result<Work, String> {
-    let one = |point, writes| Ok(Work::one(request.frame(), point, writes, Scope::Slot));
+/// Plans a request on several slots without a transaction. Returns `None` if it must be atomic.
+pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Option<Work> {
     match request {
-        ClientRequest::Transaction(transaction) => match place(transaction, hash) {
-            Placement::InSlot { point, writes } => one(point, writes),
-            Placement::Spanning => split_transaction(transaction, hash),
-        },
-        ClientRequest::Command(command) => {
-            match lookup(command.name()).map(|spec| keyed(command, spec, hash)) {
-                Some(Route::One { point, writes, .. }) => one(point, writes),
-                Some(Route::Gather(spec)) => {
-                    Ok(Work::Gather(Box::new(Gather::new(spec, command.clone(), hash))))
-                }
-                Some(Route::Spanning(spec)) if spec.id == Id::Rename => {
-                    Ok(Work::task(Action::Rename(command.clone())))
-                }
-                _ => Err(crossslot(hash)),
+        ClientRequest::Transaction(transaction) => split_transaction(transaction, hash),
+        ClientRequest::Command(command) => match keyed(command, lookup(command.name())?, hash) {
+            Route::Gather(spec) => {
+                Some(Work::Gather(Box::new(Gather::new(spec, command.clone(), hash))))
             }
-        }
+            Route::Spanning(spec) if spec.id == Id::Rename => {
+                Some(Work::task(Action::Rename(command.clone())))
+            }
+            _ => None,
+        },
     }
 }
 
 /// Gives each shard its own part, so no command's effect may depend on another command.
-fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Result<Work, String> {
-    if transaction.spans_databases() {
-        return Err(SEVERAL_DATABASES.to_owned());
-    }
-    if with_specs(transaction).any(|(spec, _)| spec.lists_keys()) {
-        return Err(LISTING_NEEDS_COLOCATION.to_owned());
-    }
-    let dependent = with_specs(transaction).find(|(spec, command)| {
-        !spec.is_independent(command) || uses_other_slots(spec.id, command, hash)
-    });
-    let dependent = dependent.map(|(spec, _)| spec.name.to_ascii_uppercase());
-    let dependent = dependent.or((!transaction.watched.is_empty()).then(|| "WATCH".to_owned()));
-    if let Some(name) = dependent {
-        let remedy = crossslot_remedy(hash);
-        return Err(format!(
-            "CROSSSLOT {name} in a transaction over different keys, which may live on different \
-             shards; nothing was applied; send the commands without MULTI, or {remedy}"
-        ));
-    }
-    let commands: Vec<_> = with_specs(transaction).map(|(spec, it)| (spec, it.clone())).collect();
-    Ok(Work::Gather(Box::new(Gather::of_transaction(&commands, hash))))
+fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Option<Work> {
+    let is_independent = |(spec, command): (&CommandSpec, &Command)| {
+        !spec.lists_keys()
+            && spec.is_independent(command)
+            && !uses_other_slots(spec.id, command, hash)
+    };
+    let can_be_split = matches!(place(transaction, hash), Placement::Spanning)
+        && !transaction.spans_databases()
+        && transaction.watched.is_empty()
+        && with_specs(transaction).all(is_independent);
+    can_be_split.then(|| {
+        let commands = with_specs(transaction).map(|(spec, command)| (spec, command.clone()));
+        Work::Gather(Box::new(Gather::of_transaction(&Vec::from_iter(commands), hash)))
+    })
 }
 
 fn with_specs(transaction: &Transaction) -> impl Iterator<Item = (&'static CommandSpec, &Command)> {
@@ -103,20 +81,9 @@ mod tests {
 
     use super::*;
 
-    fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
-        split(&ClientRequest::Transaction(transaction), hash)
-    }
-
-    fn check(lines: &[&str]) -> String {
-        let commands = lines.iter().map(|line| Command::new(&line.split(' ').collect::<Vec<_>>()));
-        match plan(Transaction::new(Vec::new(), commands.collect()), KeyHash::default()) {
-            Ok(Work::One { writes, point, .. }) => {
-                format!("one writes {writes} at a {}", point == Point::of(b"a"))
-            }
-            Ok(Work::Gather(gather)) => format!("{} parts", gather.unsent().len()),
-            Ok(_) => "other work".to_owned(),
-            Err(error) => error,
-        }
+    fn transaction(lines: &[&str]) -> Transaction {
+        let commands = lines.iter().map(|line| Command::new(&Vec::from_iter(line.split(' '))));
+        Transaction::new(Vec::new(), commands.collect())
     }
 
     #[test]
@@ -124,24 +91,24 @@ mod tests {
         let hash =
             KeyHash { hash_tags: HashTags::On, colocated: [2].into_iter().collect(), database: 2 };
         for lines in [&["INCR a", "SET {b}c 1 NX"][..], &["EVAL script 0"], &["KEYS *"]] {
-            let commands = lines.iter().map(|it| Command::new(&Vec::from_iter(it.split(' '))));
-            let work = plan(Transaction::new(Vec::new(), commands.collect()), hash);
-            let Ok(Work::One { point, .. }) = work else { panic!("{lines:?} was split") };
+            let Placement::InSlot { point, .. } = place(&transaction(lines), hash) else {
+                panic!("{lines:?} spans slots")
+            };
             assert_eq!(Some(point.slot()), hash.database_slot());
         }
     }
 
     #[test]
     fn transactions_are_split_only_if_their_commands_are_independent() {
-        assert_eq!(check(&["PING"]), "one writes false at a false");
-        assert_eq!(check(&["GET a", "PING", "MGET a a"]), "one writes false at a true");
-        assert_eq!(check(&["INCR a", "EXPIRE a 5"]), "one writes true at a true");
-        assert_eq!(check(&["SET a 1 EX 5", "PING", "DEL a b c", "MSET d 1 e 2"]), "7 parts");
-        assert_eq!(check(&["SET a 1", "SET b 1", "DBSIZE"]), LISTING_NEEDS_COLOCATION);
+        let parts =
+            |lines: &[&str]| match split_transaction(&transaction(lines), KeyHash::default()) {
+                Some(Work::Gather(gather)) => gather.unsent().len(),
+                _ => 0,
+            };
+        assert_eq!(parts(&["SET a 1 EX 5", "PING", "DEL a b c", "MSET d 1 e 2"]), 7);
+        assert_eq!(parts(&["SET a 1", "SET b 1", "DBSIZE"]), 0);
         for dependent in ["SET a 1 nx", "SET a 1 EX 5 GET", "INCR a", "GETDEL a", "LCS a {a}b"] {
-            let refused = check(&["GET b", dependent]);
-            assert!(refused.starts_with("CROSSSLOT "), "{refused}");
-            assert!(refused.contains("turn on hash tags"), "{refused}");
+            assert_eq!(parts(&["GET b", dependent]), 0, "{dependent}");
         }
     }
 }

@@ -132,18 +132,15 @@ impl Caches {
     }
 
     /// Tells clients of committed writes by the client with the ID `origin`.
-    pub(super) fn invalidate(&self, origin: u64, database: Option<u8>, keys: &[Bytes]) {
+    pub(super) fn invalidate(&self, origin: u64, database: u8, keys: &[Bytes]) {
         let invalidations = self.interests.borrow_mut().invalidate(keys);
         for (id, keys) in invalidations {
             let Some(cache) = self.cache(id).filter(|it| it.is_confirmed.get()) else { continue };
             let rights = cache.client.state.borrow().session.rights();
-            if id == origin || database.is_some_and(|database| !rights.allows(database)) {
+            if id == origin || !rights.allows(database) {
                 // The client is not told, so it may still cache a key of that name.
                 let is_reader = !cache.is_broadcast;
                 self.track(id, keys.iter().filter(|_| is_reader).map(|key| &key[..]));
-            } else if database.is_none() && rights.is_confined() {
-                // The shard has yet to learn of the finalization, and the keys may be anyone's.
-                cache.must_flush.set(true);
             } else {
                 self.send(id, &cache, Some(&keys));
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use resp::Protocol;
 use resp::redis::{ErrorKind, Reply};
-use ring::{Feature, KeyHash};
+use ring::KeyHash;
 use runner::Verdict;
 use shell::backoff::Backoff;
 use shell::clock::since_boot;
@@ -75,8 +75,8 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
             tracing::trace!(?reason, n_requests = entries.len(), "an attempt has failed");
             let completions = after_abort(&service, &mut entries, &reason);
             if let AbortReason::Blocked { key, cause: Some(cause), .. } = reason {
-                let only_reads = service.thread.allows(Feature::SharedLocks)
-                    && entries.iter().all(|entry| !entry.exclusive.contains(&key.point()));
+                let only_reads =
+                    entries.iter().all(|entry| !entry.exclusive.contains(&key.point()));
                 let mode = if only_reads { LockMode::Shared } else { LockMode::Exclusive };
                 obstacle = Some((key, mode, cause, would_be_forwarded(&service, &entries)));
             }
@@ -93,8 +93,7 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
 
 /// Whether these requests would go to another worker if that were the nominee of one of their keys.
 fn would_be_forwarded(service: &Transactions, entries: &[Entry<Job>]) -> bool {
-    service.thread.allows(Feature::SharedLocks)
-        && entries.iter().all(|entry| entry.job.may_be_forwarded)
+    entries.iter().all(|entry| entry.job.may_be_forwarded)
         && service.directory.borrow().own_since(entries.iter().flat_map(Entry::points)).is_none()
 }
 

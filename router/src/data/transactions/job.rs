@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
-use ring::{Feature, Point};
+use ring::Point;
 use runner::Request;
 use transactions::forwarding::RunId;
 use transactions::{LockMode, Priority};
@@ -129,9 +129,7 @@ impl Transactions {
     /// Whether a request may take shared locks.
     pub(super) fn may_share(&self, job: &Job) -> bool {
         let is_exempt = job.n_conflicts > 0 && planted::is(Bug::ReadsRetryExclusively);
-        self.thread.allows(Feature::SharedLocks)
-            && job.n_conflicts < MAX_SHARED_CONFLICTS
-            && !is_exempt
+        job.n_conflicts < MAX_SHARED_CONFLICTS && !is_exempt
     }
 
     /// Gives a request that has lost its locks stronger ones.

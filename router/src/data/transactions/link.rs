@@ -17,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 use receipts::{Fate, Session, Settle};
 use resp::redis::ErrorKind;
 use resp::{PIECE_BYTES, Value};
-use ring::{Feature, Point, RingRange};
+use ring::{Point, RingRange};
 use router_protocol::wakeup::Wakeup;
 use router_protocol::{BYE, LEAVING, RangeRefusal};
 use shell::backoff::Backoff;
@@ -269,7 +269,7 @@ impl Link {
         }
         let queued = std::mem::take(&mut self.steps.borrow_mut().queued);
         queued.into_values().for_each(|step| self.ask_again(step));
-        if self.check_open().is_ok() && self.thread.allows(Feature::Receipts) {
+        if self.check_open().is_ok() {
             self.acknowledge();
         }
     }
@@ -291,7 +291,8 @@ impl Link {
         let mut dialer = Dialer::new(&self.thread.config, self.thread.reply_limits(), BACKOFF);
         while !self.is_retired.get() {
             let dialed = if self.commits {
-                dial(&dialer, &self.thread, &self.shard, &self.cluster_id).await
+                let dialed = dial(&dialer, &self.thread, &self.shard, &self.cluster_id).await;
+                dialed.map(|(connection, session)| (connection, Some(session)))
             } else {
                 dialer.dial(&self.shard, &self.cluster_id).await.map(|it| (it, None))
             };

@@ -8,13 +8,12 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use receipts::Session;
 use ring::{Point, RingRange};
+use router_protocol::Header;
 use router_protocol::execution::ExecutionTime;
-use router_protocol::{Header, Version, legacy};
 use tokio::time::Instant;
 
 use crate::data::client::{Client, RequestOutcome};
@@ -100,7 +99,7 @@ pub(crate) struct Queue {
     last_progress_at: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     has_received_bye: bool,
-    /// `None` while disconnected, or if the shard keeps no receipts.
+    /// `None` while disconnected.
     session: Option<Session>,
 }
 
@@ -122,8 +121,8 @@ impl Queue {
     }
 
     /// Numbers the queued requests as the shard will, on a connection that has had `n_requests`.
-    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Option<Session>) {
-        self.session = session;
+    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Session) {
+        self.session = Some(session);
         self.n_queued = n_requests;
         for request in &mut self.pending {
             request.number = self.n_queued;
@@ -162,17 +161,10 @@ impl Queue {
     pub(crate) fn push_request(
         &mut self,
         (header, frame): (&Header, &Bytes),
-        version: Version,
         destination: Option<Destination>,
         writes: bool,
         now: Instant,
     ) {
-        if version < Version::Headers {
-            if header.is_independent && !self.pending.is_empty() {
-                self.push_prefix(legacy::INDEPENDENT);
-            }
-            return self.push(&legacy::encode(header, frame), destination, writes, now);
-        }
         self.push_prefix(&header.encode());
         self.push(frame, destination, writes, now);
     }
@@ -231,11 +223,6 @@ impl Queue {
     fn advance(&mut self, n: usize) {
         self.output.advance(n);
         self.written_bytes += n as u64;
-    }
-
-    /// The latency of a request whose reply arrived in the latest read.
-    pub(crate) fn latency(&self, request: &PendingRequest) -> Duration {
-        self.last_progress_at.saturating_duration_since(request.queued_at)
     }
 
     /// Records that the next reply overtakes this many requests.

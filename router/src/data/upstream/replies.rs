@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use resp::{PIECE_BYTES, ReplyDecoder};
 use router_protocol::execution::ExecutionTime;
 use router_protocol::wakeup::Wakeup;
-use router_protocol::{BYE, RangeRefusal, Version, overtaking};
+use router_protocol::{BYE, RangeRefusal, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};
@@ -110,14 +110,8 @@ impl Upstream {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
             } else if let Some(time) = time {
                 to.client.record_execution(to.sequence, time.0, time.weighted());
-            } else {
-                // An older shard reports no times, so its latency has to do.
-                let is_older = self.welcome.get().version < Version::Headers;
-                let time =
-                    if is_older { self.queue.borrow().latency(&request) } else { Duration::ZERO };
-                if self.thread.router.is_slow(time) {
-                    to.client.record_execution(to.sequence, time, Duration::ZERO);
-                }
+            } else if self.thread.router.is_slow(Duration::ZERO) {
+                to.client.record_execution(to.sequence, Duration::ZERO, Duration::ZERO);
             }
         }
         self.finish(request, outcome);

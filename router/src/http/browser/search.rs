@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use resp::redis::{cursor_at, parse_cursor};
 use resp::{Command, Value};
-use ring::{HashTags, KeyHash, Point, RingRange};
+use ring::{KeyHash, Point, RingRange};
 
 use super::error::{BrowseError, labeled_array, string};
 
@@ -90,7 +90,7 @@ impl Search {
 
 /// The slot of all keys that start with `prefix`, if they have to share one.
 pub(super) fn slot_of(hash: KeyHash, prefix: &[u8]) -> Option<RingRange> {
-    let is_tagged = hash.hash_tags == HashTags::On && hash.tag(prefix).is_some();
+    let is_tagged = hash.tag(prefix).is_some();
     (is_tagged || hash.is_colocated()).then(|| hash.point(prefix).slot())
 }
 
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     fn search(prefix: &str, pattern: &str) -> Search {
-        let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
+        let hash = KeyHash { hash_tags: ring::HashTags::On, ..KeyHash::default() };
         Search::new(hash, prefix.as_bytes(), pattern.as_bytes())
     }
 

@@ -57,7 +57,7 @@ impl<T: Copy + DeserializeOwned> Record<T> {
         let (record, due_at) = &mut *self.cached.lock().await;
         let is_readable = {
             let table = api.0.tables.borrow();
-            table.is_complete() && !table.one_database && !table.is_restoring
+            table.is_complete() && !table.is_restoring
         };
         if is_readable && (self.is_stale.swap(false, Relaxed) || Instant::now() >= *due_at) {
             // Set this first, in case the request is cancelled.

@@ -94,19 +94,6 @@ fn the_newest_claim_wins_and_keeps_its_frozen_flag() {
 }
 
 #[test]
-fn databases_are_enabled_unless_a_shard_lacks_support() {
-    let (name, mut older) = view(1, &[]);
-    older.supports_databases = false;
-    for (views, one_database) in [
-        (BTreeMap::new(), false),
-        (BTreeMap::from([view(0, &[])]), false),
-        (BTreeMap::from([view(0, &[]), (name, older)]), true),
-    ] {
-        assert_eq!(Table::build(&membership(), &views).one_database, one_database);
-    }
-}
-
-#[test]
 fn replication_is_that_of_the_weakest_owner() {
     let three = Replication { followers: 2, quorum_followers: 1, syncs_writes: true };
     let replicated =

@@ -91,10 +91,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Tests refer to a request by its legacy encoding, which shows the header as text.
     async fn handle(&mut self, header: Option<Header>, sent: &Command) -> Option<()> {
-        let frame = header.map_or_else(|| sent.raw().clone(), |it| legacy::encode(&it, sent.raw()));
-        let command = &Command::from_frame(&frame).expect("a command");
+        let command = &header.map_or_else(|| sent.clone(), |header| wrapped(&header, sent));
         let proxy = self.proxy;
         let spec = lookup(command.name()).expect("a known command");
         if spec.id == Id::RingkvSession {
@@ -130,16 +128,15 @@ impl Connection<'_> {
             proxy.state().refusals += 1;
             self.refused = self.refused.union(&refusal.range().into());
             self.refuse(&refusal.text_for_router()).await?;
+        } else if spec.id == Id::RingkvSettle && proxy.state().loses_receipts {
+            self.refuse("ERR the receipts are lost").await?;
         } else if proxy.state().is_old_release && text.ends_with(" OLD") {
             self.refuse(SYNTAX_ERROR).await?;
         } else {
             if let Some(header) = header {
                 let _ = self.shard.write_all(&header.encode()).await;
             }
-            let mut reply = self.forward(sent).await?;
-            if spec.id == Id::RingkvHello && proxy.state().is_old_release {
-                reply = "+OK\r\n".into();
-            }
+            let reply = self.forward(sent).await?;
             self.record(spec.id, command, text, &reply);
             if cut == Some(Cut::Executed) {
                 return None;
@@ -274,4 +271,13 @@ fn range_with_key(ranges: &RangeSet, command: &Command) -> Option<RingRange> {
         return transaction.commands.iter().find_map(|part| range_with_key(ranges, part));
     }
     spec.key_positions(command).find_map(|at| ranges.range_of(Point::of(command.arg(at)?)))
+}
+
+/// Shows a request's database, and whether it runs alone or has digests, as text for tests to match.
+fn wrapped(header: &Header, request: &Command) -> Command {
+    let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
+    let database = header.database.to_string();
+    let scripts = ["RINGKV.SCRIPTS", "digests"].into_iter().filter(|_| header.has_digests);
+    let inner = [name, &database].into_iter().filter(|_| header.is_alone || header.database != 0);
+    Command::new(&Vec::from_iter(scripts.chain(inner).map(str::as_bytes).chain(request.args())))
 }

@@ -118,7 +118,7 @@ async fn the_status_is_not_converged_once_a_change_is_accepted() {
     let status = status_with(&coordinator, |it| it.state == ClusterState::Converged).await;
     assert_eq!(status.shards.iter().filter(|it| it.role == ShardRole::Member).count(), 2);
 
-    coordinator.add_hash_tags();
+    coordinator.set_shard_count(3).unwrap();
     assert_eq!(coordinator.status().state, ClusterState::Moving);
     settled(&coordinator).await;
 }

@@ -56,11 +56,39 @@ fn bootstrapped(shards: usize, seed: u64) -> World {
     world
 }
 
+fn in_format(format: u32, document: RingDocument) -> RingDocument {
+    RingDocument { format, initial_version: None, ..document }
+}
+
+#[test]
+fn every_older_format_is_migrated_to_the_baseline_and_keeps_its_mode_and_defaults() {
+    for format in [1, 2].into_iter().chain(4..=15) {
+        let mut world = World::stored_as(|first| in_format(format, first), 2, format.into());
+        run_until_converged(&mut world, 200);
+        let was_restoring = world.document.is_restoring();
+        assert_eq!(was_restoring, format >= 4 && format % 2 == 0);
+        world.desired.max_version = ring::ClusterVersion::BASELINE;
+        for round in 0.. {
+            assert!(round < 9_000, "format {format} stops at {}", world.document.format);
+            if world.document.format == 16 {
+                break;
+            }
+            world.observe();
+            let plan = world.plan();
+            world.execute(&plan);
+            world.check_invariants();
+        }
+        assert_eq!(world.document.is_restoring(), was_restoring, "{format}");
+        assert_eq!(world.document.initial_version, None);
+    }
+}
+
 #[test]
 fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
-    let mut world = World::with_hash_tags(false, 3, 9);
+    let mut world = World::stored_as(|first| in_format(1, first), 3, 9);
     run_until_converged(&mut world, 200);
-    world.desired.hash_tags = true;
+    assert_eq!(world.document.format, 1, "nothing is migrated without consent");
+    world.desired.max_version = ring::ClusterVersion::BASELINE;
     let mut seen = Vec::new();
     for round in 0.. {
         assert!(round < 9_000, "{:?}", world.document.tag_migration);

@@ -32,8 +32,10 @@ impl fmt::Display for VersionStatus {
 /// The stages of an upgrade. Their names appear in JSON, so they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeStage {
-    /// The cluster keeps the first version until hash tags are on.
-    NeedsHashTags,
+    /// The cluster is too old for this release, and its owner has not consented to a migration.
+    NeedsConsent,
+    /// The cluster is being migrated to the oldest version that this release serves.
+    Migrating,
     /// Some process does not run a release with a newer version.
     AwaitingRollout,
     /// The rollback window is open.
@@ -59,7 +61,7 @@ impl UpgradeStage {
     /// Whether the user should be warned when this stage begins.
     #[must_use]
     pub const fn needs_attention(self) -> bool {
-        matches!(self, Self::Closing | Self::LongPinned | Self::PinIgnored)
+        matches!(self, Self::NeedsConsent | Self::Closing | Self::LongPinned | Self::PinIgnored)
     }
 
     /// Whether to tell the user that this stage has followed `before`. Transient stages are left
@@ -69,6 +71,7 @@ impl UpgradeStage {
         before != Some(self)
             && match self {
                 Self::Finalized => before.is_some_and(|before| before != Self::PinIgnored),
+                Self::Migrating => true,
                 _ => self.is_timed() || self.needs_attention(),
             }
     }

@@ -94,21 +94,23 @@ impl World {
 
     /// Creates shards and a first ring document. No ranges are granted yet.
     pub(crate) fn new(shards: usize, seed: u64) -> Self {
-        Self::with_hash_tags(true, shards, seed)
+        Self::stored_as(|document| document, shards, seed)
     }
 
-    pub(crate) fn with_hash_tags(hash_tags: bool, shards: usize, seed: u64) -> Self {
+    /// Like [`Self::new`], with the first document as `change` leaves it.
+    pub(crate) fn stored_as(
+        change: impl FnOnce(RingDocument) -> RingDocument,
+        shards: usize,
+        seed: u64,
+    ) -> Self {
         let mut world = Self::empty(seed);
         world.scale_to(shards);
         world.observe();
         let members = world.desired.members.clone();
-        let config = CoordinatorConfig {
-            virtual_nodes: 8,
-            hash_tags,
-            ..CoordinatorConfig::new(CLUSTER, Vec::new())
-        };
+        let config =
+            CoordinatorConfig { virtual_nodes: 8, ..CoordinatorConfig::new(CLUSTER, Vec::new()) };
         let document = first_document(&config, &members, &world.observed).unwrap();
-        world.adopt(document);
+        world.adopt(change(document));
         world
     }
 

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use btree::{Builder, Corrupt, Direction};
-use ring::{Feature, PageRange};
+use ring::PageRange;
 use store::{Kind, RecordKey};
 
 use super::{Collection, Head, Pages, put_owner_page};
@@ -144,8 +144,7 @@ pub fn store_flat(
     key: &RecordKey,
     entry: Entry,
 ) -> Result<(), CommandError> {
-    // The source shard may have received the ring document that enables collections earlier.
-    if entry.kind.is_tree() && keyspace.cluster_version().allows(Feature::Collections) {
+    if entry.kind.is_tree() {
         return Collection::of(key, &entry)?.write(keyspace).map(drop);
     }
     keyspace.put(key, Value { kind: entry.kind, bytes: entry.value }, entry.expiry_ms);

@@ -7,7 +7,7 @@
 
 use bytes::{Buf as _, Bytes};
 use resp::is_keyword;
-use ring::{Feature, PageRange};
+use ring::PageRange;
 use store::RecordKey;
 
 use super::write::{Draft, kind_of};
@@ -99,11 +99,7 @@ fn load_elements(ctx: &mut Context<'_>, request: &Request, value: rdb::Value) ->
         Progress::Staging { offset: next, n_unowned } if offset == next => n_unowned,
         Progress::Staging { .. } => return Err(GAP.into()),
     };
-    // Without support for collections, saving fails below, before a hidden record is written.
-    if !replaces
-        && ctx.keyspace.cluster_version().allows(Feature::Collections)
-        && ctx.exists(ctx.key)?
-    {
+    if !replaces && ctx.exists(ctx.key)? {
         // An error must not write. The staged parts expire either way.
         if last.is_none() {
             record(ctx, Progress::Finished);

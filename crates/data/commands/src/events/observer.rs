@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use handoff::Version;
 use resp::redis::{DATABASES, EventClasses, KeyEvent};
-use ring::{ClusterVersion, PageRange};
+use ring::PageRange;
 use store::{RecordHeader, RecordKey, StoreError};
 
 use crate::{CommandError, Entry, KeyAccess, Keyspace, Value};
@@ -116,10 +116,6 @@ impl Keyspace for Observer<'_> {
 
     fn new_generation(&mut self) -> u64 {
         self.inner.new_generation()
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.inner.cluster_version()
     }
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {

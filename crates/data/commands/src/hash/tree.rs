@@ -14,7 +14,6 @@ use std::ops::Range;
 
 use btree::Corrupt;
 use bytes::Bytes;
-use ring::Feature;
 use store::{FieldExpiry, Kind};
 
 use crate::collection::{Batch, Collection, Direction, member_key, member_of};
@@ -218,13 +217,11 @@ pub(super) fn set_expiry(
     Ok(previous_ms)
 }
 
-/// Makes the tree an expiring hash, unless it is one. Fails if the cluster cannot store these yet.
+/// Makes the tree an expiring hash, unless it is one.
 pub(crate) fn allow_ttls(ctx: &mut Context<'_>, tree: &mut Collection) -> Result<(), CommandError> {
     if tree.kind() == Kind::ExpiringHash {
         return Ok(());
     }
-    let allowed = ctx.keyspace.cluster_version().require(Feature::Redis74);
-    allowed.map_err(|why| CommandError::refused(format!("ERR TTLs of hash fields are {why}")))?;
     convert(ctx, tree, Kind::ExpiringHash)
 }
 

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use json::{Budget, Edit, Exhausted, Fragment, Number, Path, Value};
 use resp::commands::Id;
 use resp::redis::{Reply, format_double, parse_integer};
-use ring::Feature;
 use store::{Kind, RecordKey};
 
 use crate::collection::MAX_ELEMENTS;
@@ -121,12 +120,6 @@ impl<'c, 'a> Call<'c, 'a> {
         Ok(Reply::Bulk(Bytes::copy_from_slice(text)))
     }
 
-    /// Fails until every shard and tool can read documents.
-    pub(super) fn check_version(&self) -> Result<(), CommandError> {
-        let allowed = self.ctx.keyspace.cluster_version().require(Feature::Documents);
-        allowed.map_err(|why| CommandError::limit(format!("ERR JSON documents are {why}")))
-    }
-
     pub(super) fn put(&mut self, key: &RecordKey, text: Bytes, expiry_ms: Option<u64>) {
         self.ctx.keyspace.put(key, crate::Value { kind: Kind::Json, bytes: text }, expiry_ms);
     }
@@ -136,7 +129,6 @@ impl<'c, 'a> Call<'c, 'a> {
         if edit.is_empty() {
             return Ok(());
         }
-        self.check_version()?;
         let text = edit.apply(self)?;
         if text != old.value {
             self.put(self.ctx.key, text.into(), old.expiry_ms);

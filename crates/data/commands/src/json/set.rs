@@ -40,7 +40,6 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
         5 if command.arg_is(4, "XX") => Condition::Present,
         _ => return Err(SYNTAX_ERROR.into()),
     };
-    call.check_version()?;
     let key = call.ctx.key;
     let path = call.path(2)?;
     let new = call.fragment(3)?;
@@ -84,7 +83,6 @@ fn plan<'d>(
 
 /// Runs JSON.MSET. If a key repeats, each path applies to the result of those before it.
 pub(super) fn set_many(call: &mut Call<'_, '_>) -> CommandResult {
-    call.check_version()?;
     let limit =
         MAX_BATCH_BYTES.min(call.ctx.work.max_memory_bytes() / 3).max(call.ctx.max_value_bytes);
     let mut staged: BTreeMap<&RecordKey, (Bytes, Option<u64>)> = BTreeMap::new();
@@ -124,7 +122,6 @@ pub(super) fn set_many(call: &mut Call<'_, '_>) -> CommandResult {
 
 /// Runs JSON.MERGE. As in RedisJSON, a patch that creates a value is stored with its nulls.
 pub(super) fn merge(call: &mut Call<'_, '_>) -> CommandResult {
-    call.check_version()?;
     let path = call.path(2)?;
     let patch = call.fragment(3)?;
     let Some(document) = call.document()? else {

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use btree::Corrupt;
 use bytes::Bytes;
 use resp::commands::Id;
-use ring::Feature;
 
 use super::id::StreamId;
 use super::layout::{Activity, Delivery, Prefix, Progress};
@@ -101,10 +100,7 @@ impl Group {
             if contact == Contact::Poll && previous.is_some_and(is_recent) {
                 return Ok(());
             }
-            // Earlier releases know only one time.
-            if ctx.keyspace.cluster_version().allows(Feature::Redis74) {
-                activity.active_ms = previous.and_then(|it| it.active_ms);
-            }
+            activity.active_ms = previous.and_then(|it| it.active_ms);
         }
         if stream.tree.insert(ctx, consumer.key(), &activity.encode())?.is_none() {
             let event = (EventClasses::STREAM, "xgroup-createconsumer");

@@ -130,11 +130,6 @@ proptest! {
         let grant = Grant {
             ticket, now_micros, max_growth, records, versions, pages, answers, notified_classes,
         };
-        let coarse = Response::Granted(grant.clone()).encode_coarsely();
-        let start = [&[0][..], &ticket.0.to_be_bytes(), &(now_micros / 1_000).to_be_bytes()];
-        prop_assert!(coarse.starts_with(&start.concat()));
-        let rounded = Grant { now_micros: now_micros / 1_000 * 1_000, ..grant.clone() };
-        prop_assert_eq!(Response::decode(&coarse), Some(Response::Granted(rounded)));
         let next = slots.first().copied();
         for response in [
             Response::Listed(Listed { keys: vec![key(1)], n_examined: 300, next }),

@@ -430,7 +430,7 @@ impl Session {
 
 const fn protocol_number(protocol: Protocol) -> i64 {
     match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => 2,
+        Protocol::Resp2 => 2,
         Protocol::Resp3 | Protocol::Resp3WithResp2Nulls => 3,
     }
 }

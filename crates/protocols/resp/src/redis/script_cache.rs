@@ -23,8 +23,6 @@ const MAX_CACHED_BYTES: usize = 16 << 20;
 const ENTRY_BYTES: usize = 192;
 /// Maximum size of a script.
 pub const MAX_SCRIPT_BYTES: usize = MAX_LIBRARY_BYTES;
-/// Maximum size of the texts that are copied into a transaction with [`RepeatedScripts::Expanded`].
-const MAX_EXPANDED_BYTES: usize = 32 << 20;
 /// Maximum size of a buffer that is kept for the next request.
 const MAX_REUSED_BYTES: usize = 128 << 10;
 /// The length of a digest in a command. A script up to this size is not worth referring to.
@@ -45,15 +43,6 @@ HELP
 
 /// The SHA-1 of a script.
 pub type Sha = [u8; 20];
-
-/// How a transaction calls a script that it has called before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RepeatedScripts {
-    /// With EVALSHA, which refers to the earlier EVAL and so depends on no cache.
-    Referenced,
-    /// With another copy of the text, because releases before 0.5 would reply NOSCRIPT.
-    Expanded,
-}
 
 /// A script's text, and what would otherwise be computed from it for every call.
 #[derive(Debug)]
@@ -116,10 +105,10 @@ impl ScriptCache {
     }
 
     /// The size of the cached scripts that [`Self::resolve_all`] would put into these commands.
-    pub fn expansion_bytes(&self, commands: &[Command], repeated: RepeatedScripts) -> usize {
+    pub fn expansion_bytes(&self, commands: &[Command]) -> usize {
         let mut included = BTreeSet::new();
         let sources = commands.iter().filter_map(|command| self.source_of(command));
-        let copied = sources.filter(|source| needs_text(source, repeated, &mut included));
+        let copied = sources.filter(|source| needs_text(source, &mut included));
         copied.map(|source| source.text.len()).sum()
     }
 
@@ -164,7 +153,7 @@ impl ScriptCache {
     }
 
     /// Rewrites the first EVALSHA or `EVALSHA_RO` of each script in a request with its text, as for
-    /// [`RepeatedScripts::Referenced`]. Returns `None` if a script is neither cached nor included.
+    /// [`Self::resolve_all`]. Returns `None` if a script is neither cached nor included.
     pub fn include_scripts(&self, commands: &mut [Command]) -> Option<()> {
         let mut included = BTreeSet::new();
         let Some(last) = commands.iter().rposition(is_call_by_digest) else { return Some(()) };
@@ -224,18 +213,9 @@ impl ScriptCache {
 
     /// Applies [`Self::resolve`] to each script in a transaction, except to repeated calls that may
     /// refer to the first. Returns the scripts to share.
-    ///
-    /// # Errors
-    /// Returns the text of the error reply if the expanded scripts are too large in total.
-    pub fn resolve_all(
-        &mut self,
-        commands: &mut [Command],
-        role: Role,
-        repeated: RepeatedScripts,
-    ) -> Result<Vec<Bytes>, &'static str> {
+    pub fn resolve_all(&mut self, commands: &mut [Command], role: Role) -> Vec<Bytes> {
         let is_script =
             |command: &&mut Command| lookup(command.name()).is_some_and(CommandSpec::is_script);
-        let mut n_bytes = 0;
         let mut to_share = Vec::new();
         let mut included = BTreeSet::new();
         let has_digests = commands.iter().any(is_call_by_digest);
@@ -246,20 +226,11 @@ impl ScriptCache {
             let (call, source, new) = self.pin(command.clone(), role);
             *command = call;
             to_share.extend(new);
-            let Some(source) = source.filter(|it| needs_text(it, repeated, &mut included)) else {
-                continue;
-            };
-            n_bytes += source.text.len();
-            if repeated == RepeatedScripts::Expanded && n_bytes > MAX_EXPANDED_BYTES {
-                return Err(
-                    "ERR the scripts in the transaction are too large in total; nothing was \
-                     applied; send fewer of them at a time, or finalize the upgrade by setting \
-                     spec.clusterVersion or --cluster-version to 0.5",
-                );
+            if let Some(source) = source.filter(|it| needs_text(it, &mut included)) {
+                *command = source.expand(command);
             }
-            *command = source.expand(command);
         }
-        Ok(to_share)
+        to_share
     }
 
     /// The text of a cached script.
@@ -363,14 +334,8 @@ fn is_call_by_digest(command: &Command) -> bool {
 }
 
 /// Whether the next call of a script in a transaction must carry the text. Records that it does.
-fn needs_text(
-    source: &ScriptSource,
-    repeated: RepeatedScripts,
-    included: &mut BTreeSet<Sha>,
-) -> bool {
-    repeated == RepeatedScripts::Expanded
-        || source.text.len() <= DIGEST_BYTES
-        || included.insert(source.sha)
+fn needs_text(source: &ScriptSource, included: &mut BTreeSet<Sha>) -> bool {
+    source.text.len() <= DIGEST_BYTES || included.insert(source.sha)
 }
 
 /// Rewrites EVAL, EVALSHA and FCALL as their `_RO` variants.
@@ -418,27 +383,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_carries_a_text_once_unless_an_older_release_may_run_it() {
+    fn a_transaction_carries_a_text_once() {
         let text = " ".repeat(MAX_SCRIPT_BYTES);
         let mut cache = ScriptCache::default();
         cache.insert(text.as_bytes());
         let calls = vec![Command::new(&["EVALSHA", &script_sha(text.as_bytes()), "0"]); 17];
-        assert_eq!(cache.expansion_bytes(&calls, RepeatedScripts::Referenced), text.len());
+        assert_eq!(cache.expansion_bytes(&calls), text.len());
 
         let mut resolved = calls.clone();
-        cache.resolve_all(&mut resolved, Role::Write, RepeatedScripts::Referenced).unwrap();
+        cache.resolve_all(&mut resolved, Role::Write);
         assert!(resolved.first().is_some_and(|first| first.name_is("EVAL")));
         assert!(resolved.get(1..) == calls.get(1..));
 
-        let mut forwarded = calls.clone();
+        let mut forwarded = calls;
         assert_eq!(ScriptCache::default().include_scripts(&mut forwarded), None);
         assert_eq!(cache.include_scripts(&mut forwarded), Some(()));
         assert_eq!(ScriptCache::default().include_scripts(&mut forwarded), Some(()));
         assert!(forwarded == resolved);
-
-        let mut expanded = calls;
-        let refused = cache.resolve_all(&mut expanded, Role::Write, RepeatedScripts::Expanded);
-        assert!(refused.unwrap_err().contains("--cluster-version"));
     }
 
     #[test]

@@ -103,9 +103,7 @@ fn a_relayed_reply_converts_to_what_a_server_would_send_directly() {
         reply.encode(&mut relayed, Protocol::Resp3WithResp2Nulls);
         assert_eq!(Value::is_resp2(&relayed), relayed == resp2, "{reply:?}");
         let value = parse(&relayed).unwrap();
-        for (protocol, expected) in
-            [(Protocol::Resp2, resp2), (Protocol::Resp2WithMaps, resp2), (Protocol::Resp3, resp3)]
-        {
+        for (protocol, expected) in [(Protocol::Resp2, resp2), (Protocol::Resp3, resp3)] {
             let expected = expected.as_bytes().escape_ascii().to_string();
             assert_eq!(written(|out| reply.encode(out, protocol)), expected);
             assert_eq!(written(|out| value.encode(out, protocol)), expected);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{DocumentError, MAX_CHOSEN_TOKENS, RingDocument};
-use crate::{Feature, RangeMap, Ring, SLOTS};
+use crate::{ClusterVersion, RangeMap, Ring, SLOTS};
 
 impl RingDocument {
     /// Whether some member's tokens were chosen by measured size and load.
@@ -36,7 +36,7 @@ impl RingDocument {
     pub(super) fn check_chosen_tokens(&self) -> Result<(), DocumentError> {
         match self.listed().map(|member| member.tokens.len()).sum() {
             0 => Ok(()),
-            _ if !self.allows(Feature::ChosenTokens) => {
+            _ if self.version() < ClusterVersion::V0_3 => {
                 Err(DocumentError::ChosenTokens(self.format))
             }
             count if count > MAX_CHOSEN_TOKENS => Err(DocumentError::TokenCount(count)),

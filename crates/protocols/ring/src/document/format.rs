@@ -28,9 +28,9 @@ const MODE_FORMATS: [(u32, ClusterVersion, Mode); 8] = [
     (3, ClusterVersion::V0_1, Mode::Migrating),
     (4, ClusterVersion::V0_1, Mode::Restoring),
     (6, ClusterVersion::V0_2, Mode::Restoring),
-    (8, Feature::Summaries.version(), Mode::Restoring),
-    (10, Feature::Transactions.version(), Mode::Restoring),
-    (12, Feature::Redis74.version(), Mode::Restoring),
+    (8, ClusterVersion::from_number(7), Mode::Restoring),
+    (10, ClusterVersion::from_number(9), Mode::Restoring),
+    (12, ClusterVersion::from_number(11), Mode::Restoring),
     (14, ClusterVersion::V0_3, Mode::Restoring),
 ];
 
@@ -81,7 +81,7 @@ impl RingDocument {
     /// older cluster may depend on the absence of the JSON commands.
     #[must_use]
     pub fn has_documents_by_default(&self) -> bool {
-        self.initial_version >= Some(Feature::Documents.version())
+        self.initial_version >= Some(ClusterVersion::V0_5)
     }
 
     /// Whether the cluster may hold only part of the backup that it was created from.

@@ -8,12 +8,8 @@ fn command(line: &str) -> Command {
     Command::new(&Vec::from_iter(line.split(' ')))
 }
 
-fn encoded(header: &Header, line: &str) -> Command {
-    Command::from_frame(&encode(header, command(line).raw())).unwrap()
-}
-
 #[test]
-fn each_field_has_the_encoding_of_release_0_4() {
+fn each_field_is_decoded_as_release_0_5_encodes_it() {
     let plain = Header::new(0, Caller::default());
     let confined = Header::new(1, Caller { databases: OWN, ..Caller::default() });
     let no_touch = Header::new(3, Caller { is_no_touch: true, ..Caller::default() });
@@ -31,12 +27,10 @@ fn each_field_has_the_encoding_of_release_0_4() {
             "RINGKV.IN 1 RINGKV.EXEC 1 k 5 2 GET k 3 FCALL f 0@1,2",
         ),
     ] {
-        assert_eq!(encoded(&header, line), command(expected));
         let decoded = decode(&command(expected)).unwrap();
         assert_eq!(decoded.header, header, "{expected}");
         assert!(decoded.command.args().eq(command(line).args()), "{decoded:?}");
     }
-    assert_eq!(encoded(&plain, "EVAL s 1 k@1"), command("EVAL s 1 k@1"));
     assert!(decode(&command("EVAL s 1 k@1")).is_none());
 }
 
@@ -49,7 +43,6 @@ fn private_channels_are_marked_in_every_command_that_can_use_them() {
         ("EVAL s 0", "EVAL s 0@1,2P"),
         ("RINGKV.EXEC 1 k 5 3 SPUBLISH c m", "RINGKV.EXEC 1 k 5 4 SPUBLISH c m @1,2P"),
     ] {
-        assert_eq!(encoded(&header, line), command(expected));
         let decoded = decode(&command(expected)).unwrap();
         assert_eq!(decoded.header, header, "{expected}");
         assert!(decoded.command.args().eq(command(line).args()), "{decoded:?}");
@@ -64,9 +57,11 @@ fn the_positions_of_scripts_count_the_inner_wrapper() {
     for (database, position) in [(0, 1_u32), (3, 3)] {
         let plain = Header::new(database, Caller { databases: OWN, ..Caller::default() });
         let header = Header { point: Point(9), has_digests: true, ..plain };
-        let wrapper = encoded(&header, &line);
-        let expected = [&9_u128.to_be_bytes()[..], &position.to_be_bytes()].concat();
-        assert_eq!(wrapper.arg(1), Some(&expected[..]));
+        let context = [&9_u128.to_be_bytes()[..], &position.to_be_bytes()].concat();
+        let inner = if database == 0 { "" } else { "RINGKV.IN 3 " };
+        let inner = command(&format!("{inner}{line}@1,2"));
+        let outer = [&b"RINGKV.SCRIPTS"[..], &context];
+        let wrapper = Command::new(&Vec::from_iter(outer.into_iter().chain(inner.args())));
         let decoded = decode(&wrapper).unwrap();
         assert_eq!((decoded.header, decoded.scripts), (header, vec![1]));
         assert_eq!(decoded.command, command(&line));

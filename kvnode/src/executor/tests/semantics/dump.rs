@@ -324,7 +324,5 @@ fn a_refused_document_changes_nothing() {
         let reply = restore(&mut fixture, &document(text));
         assert!(reply.contains("raise --max-value-bytes"), "{reply}");
     }
-    fixture.publish(&crate::executor::tests::serving_at(ring::ClusterVersion::V0_4));
-    assert!(restore(&mut fixture, &document("1")).contains("--cluster-version to 0.5"));
     assert_eq!(fixture.call("GET k"), "\"old\"");
 }

@@ -1,8 +1,7 @@
-use store::Kind;
+use commands::Keyspace as _;
+use store::{Kind, RecordKey};
 
 use super::{Fixture, show};
-use crate::executor::RangeTable;
-use crate::executor::tests::serving;
 
 scripts! {
     fields_are_set_read_and_deleted r#"
@@ -150,31 +149,17 @@ scripts! {
 }
 
 #[test]
-fn a_hash_is_bounded_until_the_cluster_supports_collections() {
-    let mut fixture = Fixture::at(1_000_000);
-    fixture.limits().max_value_bytes = 30;
-    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
-    assert_eq!(fixture.call("HSET h a 0123456789"), "1");
-    let error = fixture.call("HSET h b 0123456789");
-    assert!(error.starts_with("ERR hash is over the limit of 30 bytes; to lift it"), "{error}");
-    assert_eq!(fixture.call("HLEN h"), "1");
-    fixture.publish(&serving());
-    assert_eq!(fixture.call("HSET h b 0123456789"), "1");
-    assert!(fixture.call(&format!("HSET h c {}", "x".repeat(31))).starts_with("ERR value of 31"));
-}
-
-#[test]
 fn a_long_hash_in_the_old_format_is_converted_by_the_next_write() {
     let mut fixture = Fixture::at(1_000_000);
     let kind = |fixture: &mut Fixture| {
         fixture.sync();
         fixture.stored("h").expect("a record").kind
     };
-    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
-    let pairs: String = (0..1_000).map(|n| format!(" f{n} {n}")).collect();
-    assert_eq!(fixture.call(&format!("HSET h{pairs}")), "1000");
-    assert_eq!(fixture.call("EXPIRE h 100"), "1");
-    fixture.publish(&serving());
+    // Release 0.1.0 stored any hash as one value, with a length before each name and value.
+    let texts = (0..1_000).flat_map(|n| [format!("f{n}"), n.to_string()]);
+    let prefixed = |text: String| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
+    let value = commands::Value { kind: Kind::Hash, bytes: texts.flat_map(prefixed).collect() };
+    fixture.executor.transaction(1_000_000).put(&RecordKey::new(b"h"), value, Some(1_100_000));
     assert_eq!(fixture.call("HGET h f999"), r#""999""#);
     assert_eq!(kind(&mut fixture), Kind::Hash);
     assert_eq!(fixture.call("HDEL h f0"), "1");

@@ -1,8 +1,5 @@
 //! JSON commands. Replies that differ by protocol are shown as `RESP2 | RESP3`.
 
-use ring::ClusterVersion;
-
-use super::super::serving_at;
 use super::{Fixture, check};
 
 scripts! {
@@ -137,14 +134,4 @@ fn documents_and_replies_are_limited() {
         assert!(shard.call(line).starts_with("ERR reply is over the limit"), "{line}");
     }
     check(&mut shard, r#"JSON.GET d -> "[[1,2,3,4,5]]""#);
-}
-
-#[test]
-fn documents_wait_for_the_upgrade() {
-    let mut shard = Fixture::new();
-    shard.publish(&serving_at(ClusterVersion::V0_4));
-    for line in ["JSON.SET d $ 1", "JSON.MSET d $ 1", "JSON.MERGE d $ 1"] {
-        assert!(shard.call(line).ends_with("--cluster-version to 0.5"), "{line}");
-    }
-    check(&mut shard, "JSON.GET d -> (nil)");
 }

@@ -1,8 +1,6 @@
 //! The limits of list commands. The differential test in `testing/e2e` covers their replies.
 
 use super::{Fixture, check};
-use crate::executor::RangeTable;
-use crate::executor::tests::serving;
 
 #[test]
 fn a_command_over_a_limit_changes_nothing() {
@@ -14,14 +12,6 @@ fn a_command_over_a_limit_changes_nothing() {
     }
     assert!(fixture.call("LRANGE l 0 -1").starts_with("ERR reply is over the limit"));
     check(&mut fixture, "LLEN l -> 2\nLPOP l -> \"abcd\"\nLPOP l -> \"efgh\"\nEXISTS l -> 0");
-}
-
-#[test]
-fn a_list_needs_a_cluster_that_supports_collections() {
-    let mut fixture = Fixture::at(1_000_000);
-    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
-    assert!(fixture.call("LPUSH l a").contains("finish the upgrade"));
-    check(&mut fixture, "EXISTS l -> 0\nLLEN l -> 0\nLPOP l -> (nil)\nLTRIM l 0 1 -> OK");
 }
 
 #[test]

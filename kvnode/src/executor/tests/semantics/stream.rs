@@ -2,7 +2,6 @@
 //! `testing/e2e` covers their other replies.
 
 use super::{Fixture, check};
-use crate::executor::tests::serving;
 
 /// Creates the stream `s` with the IDs from `0-1`.
 fn stream_of(n_entries: usize) -> Fixture {
@@ -57,21 +56,6 @@ scripts! {
         XCLAIM s g a 0 1 JUSTID -> ["1-0"]
         XINFO CONSUMERS s g -> [["name", "a", "pending", 1, "idle", 0, "inactive", 0]]
     "#
-}
-
-#[test]
-fn a_consumer_has_one_time_until_the_cluster_is_upgraded() {
-    let mut fixture = stream_of(1);
-    let mut range_table = serving();
-    range_table.version = ring::ClusterVersion::V0_2;
-    fixture.publish(&range_table);
-    let script = r#"
-        XGROUP CREATE s g 0 -> OK
-        XGROUP CREATECONSUMER s g a -> 1
-        +7
-        XINFO CONSUMERS s g -> [["name", "a", "pending", 0, "idle", 7, "inactive", 7]]
-    "#;
-    check(&mut fixture, script);
 }
 
 #[test]

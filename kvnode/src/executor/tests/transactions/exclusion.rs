@@ -61,19 +61,6 @@ fn a_refused_command_is_woken_before_a_queued_transaction() {
 }
 
 #[test]
-fn an_older_router_gets_no_wakeup() {
-    let mut shard = shard();
-    let ticket = shard.lock_key(1, "a");
-    shard.router.version = Version::Resp3;
-    assert_eq!(
-        shard.call_as_router("GET a"),
-        RangeRefusal::Frozen(slot("a").slot()).text_for_router()
-    );
-    assert!(shard.confirms(1, ticket));
-    assert_eq!(shard.wakeups(), []);
-}
-
-#[test]
 fn a_soft_lock_ends_when_its_key_changes() {
     let mut shard = shard();
     let flush = format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL));
@@ -158,7 +145,7 @@ fn a_flush_revokes_locks_overtakes_intents_and_keeps_decisions() {
     shard.store_decision(3, "c");
     shard.call(&format!("RINGKV.FLUSH {} 1 ALL", range_text(RingRange::FULL)));
     assert!(!shard.confirms(1, ticket));
-    let mut shard = shard.restarted().upgraded();
+    let mut shard = shard.restarted();
     assert_eq!(shard.step(2, &finish("b")), Response::Done);
     assert_eq!(shard.call("EXISTS a b c"), "0");
     assert_eq!(
@@ -184,7 +171,7 @@ fn the_pages_of_a_prepared_move_survive_a_flush_of_its_source_but_not_of_its_tar
         ];
         shard.store_intent(1, writes);
         shard.call(&format!("RINGKV.FLUSH {} 1{scope}", range_text(RingRange::FULL)));
-        let mut shard = shard.restarted().upgraded();
+        let mut shard = shard.restarted();
         shard.collect_all();
         shard.step(1, &finish("q"));
         shard.collect_listed();

@@ -12,7 +12,6 @@ const OUTDATED: &str = "(nil)";
 impl Fixture {
     fn send_marked(&mut self, line: &str, mark: Mark, is_repeat: bool) -> CommandOutcome {
         let header = Header { is_alone: true, is_repeat, ..Header::new(0, Caller::default()) };
-        self.router.version = Version::NEWEST;
         self.router.header = Some(header.with_mark(mark));
         let outcome = self.run_as_router(line);
         self.router.header = None;
@@ -81,7 +80,7 @@ fn every_change_to_a_key_outdates_earlier_marks() {
         },
         // A process that has restarted or become the leader issues the same numbers.
         |shard| {
-            *shard = Fixture::new().upgraded();
+            *shard = Fixture::new();
             shard.new_mark();
         },
     ];

@@ -32,7 +32,7 @@ fn records_survive_a_restart_and_can_be_finished_on_a_full_disk() {
     let mut shard = shard();
     start_both(&mut shard);
     shard.engine.faults().free_bytes = Some(0);
-    let mut shard = shard.restarted().upgraded();
+    let mut shard = shard.restarted();
     let grant = shard.grant(3, lock_of([key("c")]));
     assert_eq!(grant.max_growth, Growth::None);
     shard.expect_step_error(3, &prepare(grant.ticket, vec![put("c", "new")]), "ERR disk full");
@@ -44,7 +44,7 @@ fn records_survive_a_restart_and_can_be_finished_on_a_full_disk() {
 fn records_and_their_removals_move_with_a_handoff() {
     let empty = RangeTable { ranges: ring::RangeMap::default(), ..serving() };
     let mut source = shard();
-    let mut target = Fixture::at(START_MS + 1).upgraded();
+    let mut target = Fixture::at(START_MS + 1);
     target.publish(&empty);
     let queue = source.open_capture(RangeSet::full(), 1 << 20);
     source.store_intent(3, vec![put("c", "new")]);
@@ -78,7 +78,7 @@ fn an_unreadable_intent_closes_its_slot_until_it_is_discarded() {
     start_both(&mut shard);
     let intent = TransactionRecord { kind: TransactionRecordKind::Intent, id: 1, slot: slot("a") };
     shard.engine.corrupt(intent.key().as_bytes(), b"?").unwrap();
-    let mut shard = shard.restarted().upgraded();
+    let mut shard = shard.restarted();
     for line in ["GET a", "SET {a}b 1", &format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL))]
     {
         assert_eq!(shard.call(line), DAMAGED);

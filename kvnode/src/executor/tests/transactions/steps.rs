@@ -144,10 +144,10 @@ fn a_ticket_ends_when_its_key_is_not_served_and_the_refusal_blocks_nothing() {
 }
 
 #[test]
-fn only_routers_of_an_upgraded_ring_may_lock() {
+fn only_routers_of_a_migrated_cluster_may_lock() {
     let request = Request::Lock(soft_lock("a"));
     let mut older = shard();
-    older.publish(&serving_at(ClusterVersion::V0_2));
+    older.publish(&RangeTable { admission: crate::executor::Admission::Migrating, ..serving() });
     older.expect_step_error(1, &request, "LOADING");
     assert!(shard().call_command(&command_of(1, &request)).starts_with("ERR RINGKV.TXN takes"));
     assert!(shard().call_as_router("RINGKV.TXN junk").starts_with("ERR RINGKV.TXN takes"));
@@ -170,7 +170,7 @@ fn locks_are_limited_by_the_memory_budget_and_count_against_it() {
 fn every_step_needs_the_lease() {
     let engine = Arc::new(FaultyEngine::default());
     assert!(engine.lease.set(Arc::new(Lease::default())).is_ok());
-    let mut shard = Fixture::on(engine, START_MS).upgraded();
+    let mut shard = Fixture::on(engine, START_MS);
     for request in [
         Request::Lock(soft_lock("a")),
         prepare(Ticket(1), Vec::new()),

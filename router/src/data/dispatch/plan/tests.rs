@@ -8,12 +8,10 @@ use crate::routing::table::Owner;
 
 const DEFAULT: Planner = Planner {
     hash: KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 },
-    version: ClusterVersion::NEWEST,
     split_multi_key: false,
     pipeline_order: PipelineOrder::PerKey,
     is_restoring: false,
 };
-const NO_TRANSACTIONS: Planner = Planner { version: ClusterVersion::V0_2, ..DEFAULT };
 const RESERVED_DATABASE: Planner =
     Planner { hash: KeyHash { database: DATABASES, ..DEFAULT.hash }, ..DEFAULT };
 
@@ -64,7 +62,6 @@ fn a_multi_key_command_is_atomic_unless_it_must_be_split() {
         (DEFAULT, "MGET a b c", "spanning"),
         (DEFAULT, "WATCH a c", "split"),
         (colocated(), "DEL a c", "one shard"),
-        (NO_TRANSACTIONS, "MGET a b", "split"),
         (RESERVED_DATABASE, "MGET a c", "split"),
         (Planner { split_multi_key: true, ..DEFAULT }, "MGET a c", "split"),
         (Planner { is_restoring: true, ..DEFAULT }, "MSET a 1 c 2", "split"),
@@ -83,7 +80,7 @@ fn of_the_commands_that_span_slots_only_rename_works_without_transactions() {
         ("MSETNX a 1 b 2", "spanning", "CROSSSLOT"),
         ("EVAL script 2 a b", "spanning script", "CROSSSLOT"),
     ] {
-        let plans = [DEFAULT, NO_TRANSACTIONS]
+        let plans = [DEFAULT, RESERVED_DATABASE]
             .map(|planner| planner.spanning(ClientRequest::Command(command(line))));
         assert_eq!(plans.each_ref().map(describe), [with, without], "{line}");
     }
@@ -97,8 +94,8 @@ fn an_exec_is_planned_by_the_slots_of_its_keys() {
         (DEFAULT, "GET a; EVAL script 1 a", "trial"),
         (DEFAULT, "INCR a; INCR b", "spanning"),
         (colocated(), "INCR a; INCR b; DBSIZE", "write in slot"),
-        (NO_TRANSACTIONS, "SET a 1; SET b 1", "split"),
-        (NO_TRANSACTIONS, "INCR a; INCR b", "CROSSSLOT"),
+        (RESERVED_DATABASE, "SET a 1; SET b 1", "split"),
+        (RESERVED_DATABASE, "INCR a; INCR b", "CROSSSLOT"),
     ];
     for (row, (planner, lines, expected)) in cases.into_iter().enumerate() {
         let transaction = Transaction::new(Vec::new(), lines.split("; ").map(command).collect());
@@ -114,8 +111,8 @@ fn a_script_is_planned_by_its_history_if_it_can_leave_its_slot() {
     {
         let plan = |planner| plan_script(planner, text, &mut Trials::default());
         assert_eq!(describe(&plan(DEFAULT)), expected, "{text}");
-        let confined = [colocated(), NO_TRANSACTIONS, RESERVED_DATABASE].map(plan);
-        assert_eq!(confined.each_ref().map(describe), ["pipelined script"; 3], "{text}");
+        let confined = [colocated(), RESERVED_DATABASE].map(plan);
+        assert_eq!(confined.each_ref().map(describe), ["pipelined script"; 2], "{text}");
     }
 }
 

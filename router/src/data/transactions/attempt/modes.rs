@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use commands::Growth;
-use ring::{Feature, Point};
+use ring::Point;
 use runner::{Needs, Rehearsal};
 use store::RecordKey;
 use transactions::{Candidate, Lock, LockMode, LockOptions, Write};
@@ -38,9 +38,6 @@ impl Modes {
 /// The options that all LOCKs of a batch have in common.
 pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions {
     let thread = &service.thread;
-    if !thread.allows(Feature::SharedLocks) {
-        return LockOptions::default();
-    }
     let jobs = || batch.entries.iter().map(|entry| &entry.job);
     let runs = || batch.entries.chunk_by(|one, other| one.client == other.client);
     let n_shards = |run: &[Entry<Job>]| run.iter().fold(0, |all, it| all | it.shards).count_ones();

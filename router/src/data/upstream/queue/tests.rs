@@ -177,17 +177,13 @@ const INDEPENDENT: Header = Header {
 
 #[test]
 fn a_header_expires_with_its_request() {
-    for (version, n_extra_bytes) in
-        [(Version::Compact, legacy::INDEPENDENT.len()), (Version::Headers, 2 * HEADER_BYTES)]
-    {
-        let mut case = Case::new();
-        for _ in 0..2 {
-            case.queue.push_request((&INDEPENDENT, &frame()), version, None, true, case.now);
-        }
-        assert_eq!(case.queue.output().len(), 2 * frame().len() + n_extra_bytes);
-        assert_eq!(case.queue.expire(case.now).len(), 2);
-        assert!(case.queue.output().is_empty());
+    let mut case = Case::new();
+    for _ in 0..2 {
+        case.queue.push_request((&INDEPENDENT, &frame()), None, true, case.now);
     }
+    assert_eq!(case.queue.output().len(), 2 * (HEADER_BYTES + frame().len()));
+    assert_eq!(case.queue.expire(case.now).len(), 2);
+    assert!(case.queue.output().is_empty());
 }
 
 #[test]
@@ -195,10 +191,11 @@ fn removing_a_request_leaves_the_others_to_be_sent() {
     let mut case = Case::new();
     let frames = ["a", "bb", "ccc"].map(|key| Command::new(&["INCR", key]).into_raw());
     for frame in &frames {
-        case.queue.push_request((&INDEPENDENT, frame), Version::Compact, None, true, case.now);
+        case.queue.push_request((&INDEPENDENT, frame), None, true, case.now);
     }
     assert_eq!(case.queue.remove(|request| request.number == 1).len(), 1);
     let sent = case.queue.write(case.now, Output::take);
-    assert_eq!(sent, [&frames[0], legacy::INDEPENDENT, &frames[2]].concat());
+    let header = INDEPENDENT.encode();
+    assert_eq!(sent, [&header[..], &frames[0], &header, &frames[2]].concat());
     assert_eq!(case.queue.take_lost(case.now).sent.len(), 2);
 }

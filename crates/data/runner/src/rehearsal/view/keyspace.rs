@@ -4,7 +4,7 @@ use btree::PAGE_BYTES;
 use bytes::Bytes;
 use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value, notify};
 use resp::redis::{EventClasses, KeyEvent};
-use ring::{ClusterVersion, PageRange};
+use ring::PageRange;
 use store::{FieldExpiry, Kind, RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
 
@@ -252,10 +252,6 @@ impl Keyspace for View<'_> {
 
     fn new_generation(&mut self) -> u64 {
         self.staging.new_generation()
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        self.request.cluster_version
     }
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {
