@@ -8,17 +8,15 @@ use anyhow::Context as _;
 use stages::processes::output_of;
 use stages::{Options, Report, cargo, root};
 
-/// 0.4.0, to which a pinned cluster can return.
-pub(crate) const PREVIOUS: Commit = Commit { hash: "99bafd25", variable: "RINGKV_PREVIOUS_BIN" };
-/// The oldest release to which a pinned cluster can return.
-pub(crate) const BASELINE: Commit = Commit { hash: "9aa9fb5e", variable: "RINGKV_BASELINE_BIN" };
+/// 0.5.0, which runs beside this build during a rolling upgrade, and to which a cluster can return.
+pub(crate) const PREVIOUS: Commit = Commit { hash: "ea1815a0", variable: "RINGKV_PREVIOUS_BIN" };
+/// 0.4.0, whose clusters must be migrated.
+pub(crate) const OLDER: Commit = Commit { hash: "99bafd25", variable: "RINGKV_OLDER_BIN" };
 
-/// Rolls local clusters back to both of those releases, using the existing build.
+/// Rolls local clusters back to the previous release, using the existing build.
 pub(crate) fn rollback_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = options.build.tests(options, &["--test", "rollback"]);
-    for release in [PREVIOUS, BASELINE] {
-        tests.env(release.variable, release.extract_and_build()?);
-    }
+    tests.env(PREVIOUS.variable, PREVIOUS.extract_and_build()?);
     report.run("rollbacks", &mut tests)
 }
 

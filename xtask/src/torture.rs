@@ -5,7 +5,7 @@ use std::process::Command;
 
 use stages::{Build, Options, Report, packages};
 
-use crate::releases::Commit;
+use crate::releases::PREVIOUS;
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
 const CASES: [&str; 14] = [
@@ -29,8 +29,6 @@ const CASES: [&str; 14] = [
 const SHORT_CASES: [usize; 3] = [5, 7, 11];
 /// The minimum duration of a case's round.
 const ROUND_SECONDS: &str = "8";
-/// 0.5.0, which runs beside this build during a rolling upgrade.
-const LATEST: Commit = Commit { hash: "ea1815a0", variable: "RINGKV_LATEST_BIN" };
 /// One round for each of the seed's three hosts.
 const UPGRADE: &str = "--copies 3 --in-memory --no-scale --clients 2 --failovers 1 --rounds 3";
 
@@ -71,7 +69,7 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
 /// Upgrades a cluster of the latest release host by host under faults, using the existing build.
 pub(crate) fn upgrade_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut command = torture(options.build);
-    command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(LATEST.extract_and_build()?);
+    command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(PREVIOUS.extract_and_build()?);
     report.run("rolling upgrade", &mut command)
 }
 

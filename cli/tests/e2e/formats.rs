@@ -17,7 +17,7 @@ use stages::processes::output_of;
 #[test]
 fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
-        for (format, newest) in [(11, 13), (12, 14), (13, 13), (14, 14)] {
+        for (format, newest) in [(11, 15), (12, 16), (13, 15), (14, 16)] {
             let mut cluster = open(&format!("store-format-{format}"), 3).await?;
             require_contents(&cluster).await?;
             let path = cluster.data.join("kv-0/store/FORMAT");
@@ -35,7 +35,7 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
                 cluster.wait_settled(1).await?;
                 require_contents(&cluster).await?;
             }
-            cluster.wait_version("0.3", "Open").await?;
+            cluster.wait_version("0.5", "Open").await?;
             cluster.stop().await?;
         }
         Ok(())
@@ -53,7 +53,7 @@ fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()
             cluster.change("/scale", json!({ "shards": shards })).await?;
             cluster.wait_settled(shards).await?;
             require_contents_of_0_3_0(&cluster).await?;
-            cluster.wait_version("0.3", "Open").await?;
+            cluster.wait_version("0.5", "Open").await?;
             cluster.stop().await?;
         }
         Ok(())
@@ -65,12 +65,12 @@ fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()
 #[test]
 fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = open("release-0.4.0", 2).await?;
+        let mut cluster = open_with_consent("release-0.4.0", 2).await?;
         require_contents_of_0_3_0(&cluster).await?;
         cluster.change("/scale", json!({ "shards": 1 })).await?;
         cluster.wait_settled(1).await?;
         require_contents_of_0_3_0(&cluster).await?;
-        cluster.wait_version("0.4", "Pinned").await?;
+        cluster.wait_version("0.5", "Pinned").await?;
         cluster.stop().await
     })
 }
@@ -80,7 +80,7 @@ fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()
 #[test]
 fn the_replicas_and_saved_options_of_0_4_0_open_whole() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = open("release-0.4.0-replicated", 3).await?;
+        let mut cluster = open_with_consent("release-0.4.0-replicated", 3).await?;
         require_contents_of_0_3_0(&cluster).await?;
         let mut client = cluster.client().await?;
         for (command, expected) in [
@@ -94,7 +94,7 @@ fn the_replicas_and_saved_options_of_0_4_0_open_whole() -> anyhow::Result<()> {
         ensure!(info.contains("cluster_enabled:1"), "--discovery cluster was lost: {info}");
         let saved = fs::read_to_string(cluster.data.join("cluster.json"))?;
         ensure!(saved.contains(r#""pipeline_order": "strict""#), "{saved}");
-        cluster.wait_version("0.4", "Pinned").await?;
+        cluster.wait_version("0.5", "Pinned").await?;
         cluster.stop().await
     })
 }
@@ -146,13 +146,25 @@ fn the_documents_and_limits_of_0_5_0_open_whole_and_can_move() -> anyhow::Result
     })
 }
 
-async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
-    let mut cluster = LocalCluster::prepare(Options::shards(shards))?;
+pub(crate) async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
+    let mut cluster = unpack(fixture, shards)?;
+    cluster.start_with(&[]).await?;
+    Ok(cluster)
+}
+
+/// Opens a fixture that is pinned to version 0.4.
+async fn open_with_consent(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
+    let mut cluster = unpack(fixture, shards)?;
+    cluster.start_with(&["--cluster-version=0.5"]).await?;
+    Ok(cluster)
+}
+
+/// Prepares a cluster whose data directory is a copy of the fixture.
+pub(crate) fn unpack(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
+    let cluster = LocalCluster::prepare(Options::shards(shards))?;
     fs::create_dir(&cluster.data)?;
     let archive = format!("{}/tests/e2e/fixtures/{fixture}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     output_of(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(&cluster.data))?;
-    cluster.launch()?;
-    cluster.wait_ready().await?;
     Ok(cluster)
 }
 

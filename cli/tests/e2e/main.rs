@@ -23,6 +23,7 @@ mod hash_tags;
 mod import;
 mod info;
 mod key_counts;
+mod migration;
 mod name_service;
 mod notifications;
 mod paused_router;

@@ -233,24 +233,3 @@ fn subscribers_get_every_message_once_while_leaders_crash() -> anyhow::Result<()
         cluster.kill_all().await
     })
 }
-
-#[test]
-fn before_finalization_a_crash_of_a_leader_disconnects_subscribers() -> anyhow::Result<()> {
-    scenario(async {
-        let mut cluster = LocalCluster::prepare(replicated())?;
-        cluster.start_with(&["--cluster-version=0.4"]).await?;
-        let mut subscriber = cluster.client().await?;
-        subscriber.require("PSUBSCRIBE c*", "[psubscribe c* 1]").await?;
-        let transfer = replace_leader(&cluster, "kv-0", Signal::TERM);
-        deliver_during(&cluster, &mut subscriber, transfer).await?;
-        subscriber.require("PING", "[pong ]").await?;
-
-        replace_leader(&cluster, "kv-1", Signal::KILL).await?;
-        expect_closed(&mut subscriber).await?;
-        let mut subscriber = cluster.client().await?;
-        subscriber.require("SUBSCRIBE news", "[subscribe news 1]").await?;
-        cluster.client().await?.require("PUBLISH news again", "1").await?;
-        expect(&mut subscriber, "[message news again]").await?;
-        cluster.kill_all().await
-    })
-}

@@ -53,7 +53,7 @@ fn load_test_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Res
 #[test]
 fn a_legacy_cluster_goes_to_three_replicas_and_back_to_one() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = start_from("first-release.tar.gz").await?;
+        let mut cluster = crate::formats::open("first-release", 3).await?;
         for copies in ["1", "3", "1"] {
             let output = ringkv(&cluster, &["replication-factor", copies], 0)?;
             if copies == "3" {
@@ -73,7 +73,7 @@ fn a_legacy_cluster_goes_to_three_replicas_and_back_to_one() -> anyhow::Result<(
 #[test]
 fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = start_from("replicated-format-1.tar.gz").await?;
+        let mut cluster = crate::formats::open("replicated-format-1", 3).await?;
         let file = cluster.data.join("cluster.json");
         ensure!(fs::read_to_string(&file)?.contains(r#""format": 3"#));
         require_fixture_keys(&cluster).await?;
@@ -356,17 +356,6 @@ fn replicated(shards: u16) -> Options {
 /// For a test that tolerates an occasional election. Only an optimized leader can keep this lease.
 fn with_default_lease(shards: u16) -> Options {
     if e2e::cluster::is_optimized() { Options::replicated(shards) } else { replicated(shards) }
-}
-
-/// Starts three shards on a data directory written by an earlier release.
-async fn start_from(fixture: &str) -> anyhow::Result<LocalCluster> {
-    let mut cluster = LocalCluster::prepare(Options::shards(3))?;
-    fs::create_dir(&cluster.data)?;
-    let fixture = format!("{}/tests/e2e/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
-    output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
-    cluster.launch()?;
-    cluster.wait_ready().await?;
-    Ok(cluster)
 }
 
 async fn require_fixture_keys(cluster: &LocalCluster) -> anyhow::Result<()> {

@@ -15,31 +15,31 @@ fn a_cluster_keeps_its_version_until_it_has_been_healthy_for_a_week() -> anyhow:
     scenario(async {
         let mut cluster = LocalCluster::prepare(Options::shards(2))?;
         for (options, stage) in [
-            (&["--cluster-version=0.3"][..], "Pinned"),
+            (&["--cluster-version=0.5"][..], "Pinned"),
             (&[], "Pinned"),
             (&["--cluster-version=auto"], "Open"),
         ] {
             cluster.start_with(options).await?;
-            cluster.wait_version("0.3", stage).await?;
+            cluster.wait_version("0.5", stage).await?;
             cluster.stop().await?;
         }
         cluster.start_with(&[]).await?;
         restart_after(&mut cluster, 6 * DAY).await?;
-        cluster.wait_version("0.3", "Closing").await?;
+        cluster.wait_version("0.5", "Closing").await?;
         cluster.stop().await?;
         cluster.start_with(&[]).await?;
-        cluster.wait_version("0.3", "Closing").await?;
-        let line = "cluster version 0.3: you can roll back to 0.3.0 for another 1 d of";
+        cluster.wait_version("0.5", "Closing").await?;
+        let line = "cluster version 0.5: you can roll back to 0.5.0 for another 1 d of";
         let status =
             String::from_utf8(Ringkv::new(["status"]).url(&cluster).output().await?.stdout)?;
         ensure!(status.contains(line), "{status}");
         ensure!(cluster.output().contains(&format!("warning: {line}")), "{}", cluster.output());
 
         restart_after(&mut cluster, 7 * DAY).await?;
-        cluster.wait_version("0.5", "Finalized").await?;
+        cluster.wait_version("0.6", "Finalized").await?;
         cluster.stop().await?;
-        cluster.start_with(&["--cluster-version=0.3"]).await?;
-        cluster.wait_version("0.5", "PinIgnored").await?;
+        cluster.start_with(&["--cluster-version=0.5"]).await?;
+        cluster.wait_version("0.6", "PinIgnored").await?;
         cluster.stop().await
     })
 }

@@ -29,7 +29,8 @@ fn the_harness_detects_tampering() -> anyhow::Result<()> {
         let missing = inventory::require_placement_now(&cluster, keys.clone()).await;
         ensure!(missing.is_err(), "a missing key was not detected");
         keys.remove(&names[7]);
-        inventory::require_placement_now(&cluster, keys.clone()).await?;
+        // The records of the transactions that have just ended are deleted in the background.
+        inventory::require_exact_placement(&cluster, keys.clone()).await?;
         keys.remove(&names[8]);
         let extra = inventory::require_placement_now(&cluster, keys).await;
         ensure!(extra.is_err(), "an unexpected key was not detected");

@@ -16,15 +16,10 @@ const MIB: usize = 1 << 20;
 const VALUE_BYTES: usize = 26 * MIB;
 
 #[test]
-fn the_limit_is_the_lowest_that_the_version_the_routers_and_the_shards_allow() -> anyhow::Result<()>
-{
+fn the_limit_is_the_lowest_that_the_routers_and_the_shards_allow() -> anyhow::Result<()> {
     scenario(async {
         let dir = tempfile::tempdir()?;
         let mut cluster = LocalCluster::prepare(Options::shards(2).apart())?;
-        cluster.start_with(&["--cluster-version=0.3"]).await?;
-        require_limit(&mut cluster.client().await?, 16 * MIB).await?;
-        cluster.stop().await?;
-        finalize(&mut cluster).await?;
         for (memory, option, mebibytes) in [
             ("1GiB", "--max-clients-bytes=1GiB", 64),
             ("512MiB", "--max-clients-bytes=1GiB", 32),
@@ -45,7 +40,6 @@ fn load_test_large_values_are_read_moved_and_restored_with_less_memory() -> anyh
     e2e::load_test(async {
         let dir = tempfile::tempdir()?;
         let mut cluster = LocalCluster::prepare(Options::shards(1).apart().longest_lease())?;
-        finalize(&mut cluster).await?;
         cluster.start_with(&[&hosts_with("1GiB", dir.path())?]).await?;
         let value = vec![b'v'; VALUE_BYTES];
         let mut client = cluster.client().await?;
@@ -71,13 +65,6 @@ fn load_test_large_values_are_read_moved_and_restored_with_less_memory() -> anyh
         require_values(&mut client).await?;
         cluster.stop().await
     })
-}
-
-/// This takes a run of its own, because a cluster keeps its version under `--child-program`.
-async fn finalize(cluster: &mut LocalCluster) -> anyhow::Result<()> {
-    cluster.start_with(&["--cluster-version=0.5"]).await?;
-    cluster.wait_version("0.5", "Finalized").await?;
-    cluster.stop().await
 }
 
 /// The option that makes every host size itself for this much memory.

@@ -63,18 +63,10 @@ fn a_new_cluster_has_documents_until_its_owner_turns_them_off() {
 
 #[test]
 fn an_upgraded_cluster_has_no_documents_until_its_owner_turns_them_on() {
-    let mut cluster = Cluster::start(&format!("{OPTIONS} --cluster-version 0.4"));
+    let mut cluster = Cluster::start(OPTIONS);
+    cluster.restart_with_ring(|ring| ring.initial_version = Some(ring::ClusterVersion::V0_4));
     assert!(!has_documents(&cluster));
     let turn_on = "CONFIG SET json-documents yes";
-    let refusal = connect(cluster.local.resp).call(turn_on);
-    assert!(refusal.starts_with("-ERR JSON documents are") && refusal.contains("0.5"), "{refusal}");
-    cluster.local.stop().unwrap();
-    let options = "--password-file password --cluster-version 0.5";
-    let program = crate::isolated(crate::PROGRAM);
-    cluster.local =
-        testkit::LocalCluster::start_with(program, cluster.dir.path(), options).unwrap();
-    until("the upgrade is final", || cluster.read("data/ring.json").contains("\"format\": 16"));
-    assert!(!has_documents(&cluster));
     until("the router knows that", || connect(cluster.local.resp).call(turn_on) == "OK");
     until("every thread does", || connect(cluster.local.resp).call("JSON.SET k $ 1") == "OK");
     assert!(has_documents(&cluster));

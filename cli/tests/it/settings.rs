@@ -93,7 +93,8 @@ fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
     let new = Cluster::start(OPTIONS);
     new.send_commands("CONFIG SET json-documents no\r\nSELECT 2\r\nSET setting volume");
     new.run("export dump.rdb");
-    let older = Cluster::start(&format!("{OPTIONS} --cluster-version 0.3"));
+    let mut older = Cluster::start(OPTIONS);
+    older.restart_with_ring(|ring| ring.initial_version = None);
     for command in [back_up(&new), format!("import {}/dump.rdb", new.dir.path().display())] {
         new.send_commands("FLUSHALL");
         older.send_commands("FLUSHALL");
@@ -108,7 +109,8 @@ fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
 
 #[test]
 fn a_backup_records_the_answers_that_clients_have_got() {
-    let old = Cluster::start(&format!("{OPTIONS} --cluster-version 0.3 --discovery off"));
+    let mut old = Cluster::start(&format!("{OPTIONS} --discovery off"));
+    old.restart_with_ring(|ring| ring.initial_version = None);
     old.send_commands("SET setting volume\r\nCOPY setting setting DB 2");
     let new = Cluster::start(OPTIONS);
     assert!(warnings(&new, &back_up(&old)).contains("answers CLUSTER in database 0;"));
@@ -122,9 +124,9 @@ fn finalizing_changes_no_answer_and_the_discovery_mode_is_saved() {
     let dir = tempfile::tempdir().unwrap();
     let read = |name| fs::read_to_string(dir.path().join("data").join(name)).unwrap();
     for (options, format, n_answering) in [
-        ("--cluster-version 0.3 --discovery off", 13, 0),
-        ("--cluster-version 0.4", 15, 0),
-        ("--discovery auto", 15, 4),
+        ("--cluster-version 0.5 --discovery off", 16, 0),
+        ("--cluster-version 0.6", 17, 0),
+        ("--discovery auto", 17, 1),
     ] {
         let options = format!("--shards 1 {LIGHT_STORAGE} {options}");
         let mut cluster =

@@ -177,6 +177,7 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
         (13, r#"{"with_chosen_tokens":{"#),
         (13, r#"{"version":15,"decisions":{"#),
         (15, r#"{"version":16,"decisions":{"#),
+        (15, r#"{"version":17,"decisions":{"#),
     ];
     for (version, (format, prefix)) in ring::ClusterVersion::all().zip(expected) {
         document = document.upgraded_to(version).unwrap();

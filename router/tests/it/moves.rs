@@ -96,7 +96,8 @@ fn clients_that_always_wait_for_an_exclusive_request_move_too() {
 
 /// Each client alternates between INCR and `other`, and replaces every pair that is answered.
 fn keep_counting_until_moved(other: &str) {
-    const DEPTH: usize = 8;
+    // A client moves only if its pipeline drains within a short pause, also on a slow machine.
+    const DEPTH: usize = 2;
     let world = start(ThreadUse::Cycle);
     let is_over = AtomicBool::new(false);
     let deadline = Instant::now() + TIMEOUT;

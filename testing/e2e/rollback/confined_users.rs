@@ -62,7 +62,7 @@ fn start_router(
         .args(["router", "--threads=2", "--resp", &address, "--http", &free_address()?])
         .args(["--token-file=token", "--users-file=users"])
         .arg(format!("--coordinator=http://{}", cluster.coordinator))
-        // Private channels would need a cluster version that rules out the rollback.
+        // The releases differ in this default.
         .env("RINGKV_PRIVATE_CHANNELS", "false")
         .current_dir(secrets)
         .stdout(Stdio::null())

@@ -35,35 +35,22 @@ fn a_replicated_cluster_is_rolled_back_with_every_write() -> anyhow::Result<()> 
 }
 
 #[test]
-fn an_unreplicated_cluster_returns_to_the_baseline_with_every_write() -> anyhow::Result<()> {
-    scenario(roll_back(Options::shards(3), Release::BASELINE))
-}
-
-#[test]
-fn a_replicated_cluster_returns_to_the_baseline_with_every_write() -> anyhow::Result<()> {
-    scenario(roll_back(Options::replicated(3), Release::BASELINE))
-}
-
-#[test]
 fn both_releases_run_a_new_pinned_cluster_and_keep_the_pin() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::prepare(Options::shards(3))?;
-        cluster.start_with(&["--cluster-version=0.3"]).await?;
+        cluster.start_with(&["--cluster-version=0.5"]).await?;
         let mut written = Written::default();
         written.add(&cluster.resp, "pinned").await?;
         cluster.stop().await?;
-        for (release, shards) in [(Release::BASELINE, 2), (Release::PREVIOUS, 1)] {
-            start(&mut cluster, release).await?;
-            written.verify(&cluster.resp).await?;
-            // This makes it rewrite cluster.json.
-            scale(&mut cluster, shards).await?;
-            cluster.wait_settled(shards.into()).await?;
-            cluster.stop().await?;
-            cluster.start_with(&[]).await?;
-            cluster.wait_version("0.3", "Pinned").await?;
-            cluster.stop().await?;
-        }
-        Ok(())
+        start(&mut cluster, Release::PREVIOUS).await?;
+        written.verify(&cluster.resp).await?;
+        // This makes it rewrite cluster.json.
+        scale(&mut cluster, 1).await?;
+        cluster.wait_settled(1).await?;
+        cluster.stop().await?;
+        cluster.start_with(&[]).await?;
+        cluster.wait_version("0.5", "Pinned").await?;
+        cluster.stop().await
     })
 }
 
@@ -142,7 +129,7 @@ async fn roll_back(options: Options, release: Release) -> anyhow::Result<()> {
     if release.needs_finalization() {
         let refusal =
             start(&mut cluster, release).await.err().context("it opened finalized data")?;
-        ensure!(format!("{refusal:#}").contains("has format 16"), "{refusal:#}");
+        ensure!(format!("{refusal:#}").contains("has format 17"), "{refusal:#}");
     }
     cluster.start_with(&[]).await?;
     written.verify(&cluster.resp).await?;
@@ -203,8 +190,7 @@ async fn restore_point(backups: &Path, point: &Point, written: &Written) -> anyh
     cluster.stop().await
 }
 
-/// The release must list and restore the `saved` backup. The baseline has no archives, so it must
-/// choose that backup by itself, although a newer archive is beside it.
+/// The release must list and restore the `saved` backup.
 async fn restore_with(
     release: Release,
     backups: &Path,
@@ -221,7 +207,7 @@ async fn restore_with(
     start(&mut cluster, release).await?;
     let restore = Ringkv::new(["restore"]).arg(backups).url(&cluster).program(release.program()?);
     let id = saved["id"].as_str().context("the backup has no ID")?;
-    let restore = restore.args((release != Release::BASELINE).then(|| format!("--id={id}")));
+    let restore = restore.arg(format!("--id={id}"));
     ensure!(restore.json().await?["id"] == saved["id"]);
     written.verify(&cluster.resp).await?;
     cluster.stop().await

@@ -1,4 +1,4 @@
-//! Shell. The earlier releases to which a cluster can be rolled back.
+//! Shell. The earlier releases that tests run.
 
 use std::env;
 use std::path::PathBuf;
@@ -15,13 +15,13 @@ pub struct Release {
 }
 
 /// The cluster version after an upgrade to this release is finalized.
-pub const NEWEST_VERSION: &str = "0.5";
+pub const NEWEST_VERSION: &str = "0.6";
 
 impl Release {
-    /// The latest release, 0.4.0.
-    pub const PREVIOUS: Self = Self { name: "PREVIOUS", version: "0.4" };
-    /// The oldest release to which a pinned cluster can return, 0.3.0.
-    pub const BASELINE: Self = Self { name: "BASELINE", version: "0.3" };
+    /// The latest release, 0.5.0, to which a cluster can return.
+    pub const PREVIOUS: Self = Self { name: "PREVIOUS", version: "0.5" };
+    /// 0.4.0, whose clusters must be migrated.
+    pub const OLDER: Self = Self { name: "OLDER", version: "0.4" };
 
     /// The path of its binary. Fails if the variable for that is not set.
     pub fn program(self) -> anyhow::Result<PathBuf> {

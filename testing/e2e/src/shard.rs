@@ -31,6 +31,8 @@ pub(crate) struct ShardProcess {
     pub(crate) peer: String,
     /// A command prefix for the next start, such as a tracer and its options.
     pub(crate) wrapper: Vec<String>,
+    /// The binary for the next start, if it is not that of this build.
+    pub(crate) program: Option<PathBuf>,
     /// The output file, which every start appends to.
     log: PathBuf,
     /// The `host:port` from which the shard fetches the ring document.
@@ -57,6 +59,7 @@ impl ShardProcess {
             http: free_address()?,
             peer: free_address()?,
             wrapper: Vec::new(),
+            program: None,
             log,
             coordinator,
             durability,
@@ -70,7 +73,8 @@ impl ShardProcess {
         ensure!(self.child.is_none() || self.exit_status()?.is_some(), "{} is running", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         self.log_start = usize::try_from(log.metadata()?.len())?;
-        let mut words = self.wrapper.iter().map(Into::into).chain([binary()?.into_os_string()]);
+        let program = self.program.clone().map_or_else(binary, Ok)?;
+        let mut words = self.wrapper.iter().map(Into::into).chain([program.into_os_string()]);
         let mut command = Command::new(words.next().context("nothing to start")?);
         testkit::invariants::enable(&mut command)
             .args(words)

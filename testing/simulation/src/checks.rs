@@ -9,7 +9,7 @@ use handoff::invariants::{self, Records, Snapshot};
 use handoff::{Decisions, Side, TargetState};
 use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
-use ring::{ClusterVersion, HashTags, RangeSet, Ring, RingRange};
+use ring::{ClusterVersion, RangeSet, Ring, RingRange};
 use store::{Durability, Store, StoreConfig, TransactionRecordKind};
 
 use crate::coverage::Situation;
@@ -146,7 +146,6 @@ pub(crate) fn converged(
         status.state,
         status.reasons
     );
-    ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
     ensure!(
         document.version() == ClusterVersion::NEWEST,
         "the ring has format {}",

@@ -106,12 +106,10 @@ impl History {
         self.lost = self.lost.union(ranges);
     }
 
-    /// Whether the key was in a lost range. Checks its point with and without hash tags, because
-    /// enabling them may have been moving the key.
+    /// Whether the key was in a lost range.
     pub(crate) fn is_lost(&self, key: &str) -> bool {
-        let points = [HashTags::Off, HashTags::On]
-            .map(|hash_tags| KeyHash { hash_tags, ..KeyHash::default() }.point(key.as_bytes()));
-        points.into_iter().any(|point| self.lost.contains(point))
+        let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
+        self.lost.contains(hash.point(key.as_bytes()))
     }
 
     pub(crate) fn deleted(&self) -> Vec<String> {

@@ -63,9 +63,6 @@ pub(crate) struct Plan {
     pub(crate) has_hot_log: bool,
     /// Whether the transaction workload's outages freeze routers, instead of killing them.
     pub(crate) freezes_routers: bool,
-    /// Whether the first router never learns that the ring supports transactions. It then renames
-    /// keys and splits commands as during an upgrade.
-    pub(crate) has_outdated_router: bool,
     /// Whether the queue workload also uses keyspace notifications and client tracking.
     pub(crate) has_observers: bool,
     /// Whether the routers keep the order of pipelines only for each key, instead of the default.
@@ -107,8 +104,6 @@ pub(crate) struct Plan {
     pub(crate) disk_max_us: u64,
     /// Tick length. Each host runs for one tick in turn, and messages are delivered between ticks.
     pub(crate) tick_ms: u64,
-    /// When hash tags are enabled, or `None` if they are enabled from the start.
-    pub(crate) hash_tags_at_ms: Option<u64>,
     /// When the fault phase ends.
     pub(crate) faults_end_ms: u64,
     /// The events with their times in milliseconds, in chronological order.
@@ -191,7 +186,6 @@ impl Plan {
             is_calm: false,
             has_hot_log: matches!(seed % 10, 1 | 4 | 7),
             freezes_routers: seed % 4 < 2,
-            has_outdated_router: seed.is_multiple_of(3) && routers > 1,
             orders_per_key: seed % 13 < 2,
             has_close_clocks: false,
             has_observers: !seed.is_multiple_of(5),
@@ -215,7 +209,6 @@ impl Plan {
             latency_max_ms: rng.between(1, 12).into(),
             disk_max_us: u64::from(rng.between(0, 20)).pow(3) * 3,
             tick_ms: 1,
-            hash_tags_at_ms: None,
             faults_end_ms,
             events: Vec::new(),
         };
@@ -232,7 +225,6 @@ impl Plan {
         }
         plan.events.sort_by_key(|(at, _)| *at);
         plan.tick_ms = TICKS_MS[rng.below(TICKS_MS.len())];
-        plan.hash_tags_at_ms = rng.chance(25).then(|| plan.some_time(&mut rng));
         plan
     }
 
@@ -249,7 +241,6 @@ impl Plan {
             bulk_keys: plan.bulk_keys / 4,
             disk_max_us: plan.disk_max_us / 8,
             tick_ms: plan.tick_ms + 3,
-            hash_tags_at_ms: None,
             events: Vec::new(),
             ..plan
         }
@@ -257,15 +248,12 @@ impl Plan {
 
     /// Leaves out the events that a workload cannot be checked under, and adds those that it needs.
     pub(crate) fn adapted_to(mut self, workload: Workload, seed: u64) -> Self {
-        // Collections need hash tags, and their migration often lasts until the end of the run.
-        self.hash_tags_at_ms.take_if(|_| workload != Workload::Strings);
         if matches!(workload, Workload::Types | Workload::Transactions | Workload::Cache) {
             self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
         }
         // The setting for notifications could be lost with the only volume.
         self.has_observers &= !self.events.iter().any(|(_, it)| matches!(it, Event::LoseVolume(_)));
         if workload == Workload::Cache {
-            self.has_outdated_router = false;
             // A scan that takes no time could run forever within one tick.
             self.disk_max_us = self.disk_max_us.max(100);
             self.max_clock_offset_ms = MAX_CACHE_CLOCK_OFFSET_MS;
@@ -278,7 +266,6 @@ impl Plan {
         if workload == Workload::Transactions {
             // Another router must finish the commits of one that has died.
             self.routers = self.routers.max(2);
-            self.has_outdated_router = false;
             if self.has_hot_log {
                 self.workers[0] = MAX_WORKERS;
             }

@@ -153,6 +153,10 @@ pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
     if !router_ready {
         waiting.push("the router".into());
     }
+    if status.epoch > 0 && status.hash_tags < 1.0 {
+        let percent = (status.hash_tags * 100.0).floor();
+        waiting.push(format!("keys to move to their hash tags ({percent} % done)"));
+    }
     if waiting.is_empty() {
         waiting.push("the shards to take their ranges (see `ringkv status`)".into());
     }

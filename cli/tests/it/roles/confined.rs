@@ -1,10 +1,9 @@
 //! Users who are confined to databases, in the features that take more than one command. The
 //! modules `commands` and `routes` try every single command and route.
 
-use testkit::{LocalCluster, until};
+use testkit::until;
 
 use super::{CANARY, CONFINED_USER, Client, Cluster, USERS, WireReplies as _, basic, request};
-use crate::{PROGRAM, isolated};
 
 const NO_DATABASE: &str = "-NOPERM this user has no permissions to access database";
 /// The commands after which a client hears the names of keys that others write.
@@ -234,31 +233,4 @@ fn an_empty_users_file_is_a_problem_that_shows_without_a_login() {
         cluster.write("users", contents);
         until("the problem follows the file", || is_reported() == expected);
     }
-}
-
-#[test]
-fn a_confined_user_can_log_in_once_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::with_confined_user(1, "--cluster-version 0.3");
-    let log_in = |cluster: &Cluster| Client::connect(cluster.local.resp).call("AUTH shop pw-shop");
-    let (status, body) = request(cluster.local.http, &basic("shop:pw-shop"), "GET /status", "");
-    assert_eq!(status, 403);
-    for refusal in [log_in(&cluster), body] {
-        assert!(refusal.contains("--cluster-version to 0.4"), "{refusal}");
-    }
-    cluster.client_in("write", 3).check(&[("SET key 1", "+OK")]);
-
-    let restart = |cluster: &mut Cluster, options: &str| {
-        cluster.local.stop().expect("a clean stop");
-        let restarted = LocalCluster::start_with(isolated(PROGRAM), cluster.dir.path(), options);
-        cluster.local = restarted.expect("a cluster");
-    };
-    restart(&mut cluster, "--cluster-version 0.4 --max-user-clients 5");
-    until("private channels are the obstacle", || log_in(&cluster).contains("--private-channels"));
-    until("that and the limit are problems", || {
-        let (_, status) = request(cluster.local.http, &basic("admin:pw-admin"), "GET /status", "");
-        status.contains("--private-channels false") && status.contains("LimitIgnored")
-    });
-    restart(&mut cluster, "--private-channels false");
-    until("the user can log in", || log_in(&cluster) == "OK");
-    cluster.client_in("shop", 3).check(&[("GET key", "$1 1"), ("SELECT 0", NO_DATABASE)]);
 }

@@ -14,6 +14,7 @@ use super::solo::Solo;
 use super::writer::read_all;
 use crate::disk::PoweredDisk;
 use crate::random::Random;
+use crate::releases::Release;
 use crate::resp::{Client, Reply, frame};
 use crate::wait;
 
@@ -40,6 +41,9 @@ pub async fn run(
     directory: &Path,
     progress: &mut Progress,
 ) -> anyhow::Result<Result<String, String>> {
+    let Ok(previous) = Release::PREVIOUS.program() else {
+        return Ok(Err("RINGKV_PREVIOUS_BIN does not name a binary of release 0.5.0".to_owned()));
+    };
     let disk = match PoweredDisk::make(directory, "migration")? {
         Ok(disk) => disk,
         Err(why) => return Ok(Err(why)),
@@ -48,7 +52,7 @@ pub async fn run(
     let mut n_crashes = 0;
     let mut n_migrations = 0;
     while n_crashes < count {
-        let mut solo = create(directory, &disk).await?;
+        let mut solo = create(directory, &disk, &previous).await?;
         let before = storage(&solo).await?;
         ensure!(before.uncompressed_table_bytes == before.table_bytes, "{before:?}");
         solo.coordinator.finalize(&[&solo.shard]).await?;
@@ -84,10 +88,12 @@ fn key(number: u32) -> Vec<u8> {
     format!("old:{number}").into_bytes()
 }
 
-/// Starts a shard of cluster version 0.4, whose newer tables shadow entries of its older ones.
-async fn create(directory: &Path, disk: &PoweredDisk) -> anyhow::Result<Solo> {
+/// Starts a shard of cluster version 0.4, whose newer tables shadow entries of its older ones. Only
+/// the `previous` release serves clients at that version.
+async fn create(directory: &Path, disk: &PoweredDisk, previous: &Path) -> anyhow::Result<Solo> {
     let mut solo = Solo::prepare(directory, &disk.path().join("data")).await?;
     solo.coordinator.initial_version = ClusterVersion::V0_4;
+    solo.shard.program = Some(previous.to_owned());
     solo.create().await?;
     let set = |number, is_again| frame(&[b"SET", &key(number), &value(number, is_again)]);
     let changes = (0..N_KEYS).step_by(CHANGED_EVERY as usize);
@@ -101,6 +107,7 @@ async fn create(directory: &Path, disk: &PoweredDisk) -> anyhow::Result<Solo> {
     }
     // A start flushes the log.
     solo.shard.stop().await?;
+    solo.shard.program = None;
     solo.shard.start()?;
     solo.shard.wait_admitted().await?;
     disk.mount_point.fill_to(FULL_PERCENT)?;

@@ -233,11 +233,7 @@ impl Backup {
             Ok(response) if response.status().is_success() => return Ok(Some(response)),
             Ok(response) => {
                 let (status, problem) = (response.status(), response.body());
-                let is_expected = match status {
-                    StatusCode::SERVICE_UNAVAILABLE | StatusCode::GONE => true,
-                    StatusCode::CONFLICT => self.shared.plan.hash_tags_at_ms.is_some(),
-                    _ => false,
-                };
+                let is_expected = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GONE);
                 require!(is_expected, NoUnexplainedError, "{method} {url}: {status}: {problem:?}");
                 String::from_utf8_lossy(problem).into_owned()
             }

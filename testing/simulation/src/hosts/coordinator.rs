@@ -43,7 +43,6 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
 pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
     let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
     config.virtual_nodes = shared.plan.virtual_nodes;
-    config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
     config.max_version = ClusterVersion::NEWEST;
     config.colocated =
         matches!(shared.workload, Workload::Types | Workload::Cache).then(colocated_databases);
@@ -102,10 +101,6 @@ async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
         let desired = shared.desired.borrow().clone();
         if let Err(error) = coordinator.set_members(&desired) {
             tracing::debug!(%error, "cannot set the desired shards yet");
-        }
-        let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
-        if shared.plan.hash_tags_at_ms.is_some_and(|at_ms| now_ms >= at_ms.into()) {
-            coordinator.add_hash_tags();
         }
         request_balance(shared, &coordinator);
         sleep(RETRY_INTERVAL).await;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use net::http::{HttpClient, Security};
 use net::{Sharing, TcpListener, listen};
 use rebalance::{RingStore, RingStoreError};
-use ring::{Feature, RingDocument};
+use ring::{RingDocument};
 use serde::{Deserialize, Serialize};
 use shard_api::{HostAddresses, PortRequest, ReplicaPorts, RingMembership};
 use tokio::sync::watch;
@@ -22,9 +22,6 @@ use crate::plan::{Host, MACHINES};
 use crate::shared::Shared;
 
 pub(crate) const URL: &str = "http://directory:5000";
-/// Serves the ring in a format without transactions.
-pub(super) const OUTDATED_URL: &str = "http://directory:5001";
-const OUTDATED_PORT: u16 = 5001;
 /// How long a long poll waits for a change.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(1);
 /// The replicas of each shard listen on four consecutive ports, starting here.
@@ -52,8 +49,6 @@ struct Swap {
 pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
     let state =
         DirectoryState { document: shared.document.clone(), shards: shared.directory.clone() };
-    let outdated =
-        Router::new().route("/membership", get(outdated_membership)).with_state(state.clone());
     let routes = Router::new()
         .route("/membership", get(membership))
         .route("/document", get(load).put(swap))
@@ -61,7 +56,7 @@ pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
         .route("/replica-ports", post(replica_ports))
         .route("/hosts", post(hosts))
         .with_state(host_addresses(&shared));
-    tokio::try_join!(serve(HTTP_PORT, routes), serve(OUTDATED_PORT, outdated)).map(drop)
+    serve(HTTP_PORT, routes).await
 }
 
 async fn serve(port: u16, routes: Router) -> turmoil::Result {
@@ -81,19 +76,6 @@ async fn membership(
     let shards = state.shards.borrow().clone();
     let document = document.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     Ok(Json(RingMembership { generation, document, shards }))
-}
-
-async fn outdated_membership(
-    state: State<DirectoryState>,
-    query: Query<After>,
-) -> Result<Json<RingMembership>, StatusCode> {
-    let mut membership = membership(state, query).await?;
-    hide_transactions(&mut membership.document);
-    Ok(membership)
-}
-
-pub(super) fn hide_transactions(document: &mut RingDocument) {
-    document.format = document.format.min(Feature::Summaries.version().number());
 }
 
 async fn hosts(

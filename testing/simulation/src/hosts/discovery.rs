@@ -16,7 +16,7 @@ use shard_api::{HostWatch, RingMembership, ShardAddresses};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 
-use super::directory::{After, LONG_POLL, hide_transactions};
+use super::directory::{After, LONG_POLL};
 use super::{any, host_addresses};
 use crate::shared::{CLUSTER, Shared};
 
@@ -26,16 +26,16 @@ const URL: &str = "http://127.0.0.1:5001";
 type Published = watch::Sender<Option<RingMembership>>;
 
 /// Starts to serve the membership, and returns its URL.
-pub(super) fn start(shared: &Rc<Shared>, is_outdated: bool) -> io::Result<&'static str> {
+pub(super) fn start(shared: &Rc<Shared>) -> io::Result<&'static str> {
     let published = Published::new(None);
     let routes = Router::new().route("/membership", get(membership)).with_state(published.clone());
     let listener = TcpListener::from_std(listen(any(PORT), Sharing::Exclusive)?)?;
     spawn_local(net::http::serve(listener, routes, Security::default(), std::future::pending()));
-    spawn_local(follow(Rc::clone(shared), published, is_outdated));
+    spawn_local(follow(Rc::clone(shared), published));
     Ok(URL)
 }
 
-async fn follow(shared: Rc<Shared>, published: Published, is_outdated: bool) {
+async fn follow(shared: Rc<Shared>, published: Published) {
     let mut hosts = HostWatch::new(CLUSTER, None).for_router();
     hosts.follow(&host_addresses(&shared));
     let mut reports = hosts.subscribe();
@@ -47,10 +47,7 @@ async fn follow(shared: Rc<Shared>, published: Published, is_outdated: bool) {
             _ = reports.changed() => {}
             _ = documents.changed() => {}
         }
-        let Some(mut document) = documents.borrow().1.clone() else { continue };
-        if is_outdated {
-            hide_transactions(&mut document);
-        }
+        let Some(document) = documents.borrow().1.clone() else { continue };
         let listed: Vec<_> = document.listed().filter_map(Shard::of).collect();
         let reported = reports.borrow();
         let leaders = reported.leaders(|shard, replica| {

@@ -94,7 +94,7 @@ impl Session<'_> {
             let words = match below(4) {
                 0 => vec!["PUBLISH", CHANNEL, &message],
                 1 => vec!["SPUBLISH", CHANNEL, &message],
-                2 if !self.shared.plan.has_outdated_router => {
+                2 => {
                     vec!["EVAL", PUBLISH, "2", &key, &message, CHANNEL, &message]
                 }
                 _ => vec!["EVAL", PUBLISH, "1", &key, CHANNEL, &message],

@@ -13,17 +13,7 @@ use crate::shared::Shared;
 /// Runs the router until the simulation crashes the host.
 pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let name = Host::Router(number).name();
-    let is_outdated = shared.plan.has_outdated_router && number == 0;
-    if is_outdated || shared.plan.hash_tags_at_ms.is_some() {
-        shared.true_replies.suspend();
-    }
-    let url = if shared.plan.is_replicated {
-        discovery::start(&shared, is_outdated)?
-    } else if is_outdated {
-        directory::OUTDATED_URL
-    } else {
-        directory::URL
-    };
+    let url = if shared.plan.is_replicated { discovery::start(&shared)? } else { directory::URL };
     let source = Source::Coordinator(url.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = shared.plan.workers[number];

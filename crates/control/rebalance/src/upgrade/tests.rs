@@ -8,8 +8,8 @@ use crate::CoordinatorConfig;
 use crate::change::{first_document, propose};
 use crate::tests::world::{CLUSTER, Fault, World};
 
-const OLD: ClusterVersion = ClusterVersion::V0_3;
-const NEW: ClusterVersion = ClusterVersion::V0_5;
+const OLD: ClusterVersion = ClusterVersion::V0_5;
+const NEW: ClusterVersion = ClusterVersion::V0_6;
 const INSTRUCTIONS: PinInstructions = PinInstructions { pin: "pin", unpin: "unpin" };
 
 /// The real planner and shards, with a window that is driven as the operator drives it.
@@ -77,8 +77,8 @@ fn an_upgrade_is_finalized_after_seven_days_with_a_day_of_warning() {
     let status = cluster.run(1);
     assert_eq!(
         status.to_string(),
-        "cluster version 0.3: you can roll back to 0.3.0 for another 6 d 23 h of healthy running; \
-         pin 0.3 to keep that option, or 0.5 to give it up now"
+        "cluster version 0.5: you can roll back to 0.5.0 for another 6 d 23 h of healthy running; \
+         pin 0.5 to keep that option, or 0.6 to give it up now"
     );
     assert_eq!(cluster.run(142).stage, UpgradeStage::Open);
     assert_eq!(cluster.run(1).stage, UpgradeStage::Closing);
@@ -86,7 +86,7 @@ fn an_upgrade_is_finalized_after_seven_days_with_a_day_of_warning() {
     assert_eq!(cluster.settle().seconds_left, Some(HOUR_SECONDS));
     assert_eq!(cluster.run(1).stage, UpgradeStage::Finalizing);
     let status = cluster.settle();
-    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalized, "0.5.0"));
+    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalized, "0.6.0"));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_pin_holds_the_version_or_finalizes_it_but_never_lowers_it() {
 fn a_shard_of_the_previous_release_resets_the_window() {
     let mut cluster = Cluster::at(OLD, 1);
     cluster.run(100);
-    cluster.world.observed.states.get_mut("kv-1").unwrap().ring_format = 14;
+    cluster.world.observed.states.get_mut("kv-1").unwrap().ring_format = 16;
     assert_eq!(cluster.run(200).stage, UpgradeStage::AwaitingRollout);
     cluster.world.observed.states.clear();
     assert_eq!(cluster.run(0).stage, UpgradeStage::AwaitingRollout);
@@ -119,15 +119,24 @@ fn a_shard_of_the_previous_release_resets_the_window() {
 }
 
 #[test]
-fn earlier_versions_reach_the_baseline_once_every_process_supports_it() {
+fn earlier_versions_reach_the_baseline_with_consent_once_every_process_supports_it() {
     for version in ClusterVersion::all().take_while(|version| *version < OLD) {
         let mut cluster = Cluster::at(version, 5);
         cluster.is_rolled_out = false;
         assert_eq!(cluster.settle().current, version.to_string());
         cluster.is_rolled_out = true;
-        cluster.run(200);
+        for pinned in [ClusterVersion::V0_3, ClusterVersion::V0_4] {
+            cluster.pinned = Some(pinned);
+            let status = cluster.settle();
+            assert_eq!(
+                (status.current, status.stage),
+                (version.to_string(), UpgradeStage::NeedsConsent)
+            );
+        }
+        cluster.pinned = None;
+        assert_eq!(cluster.run(200).stage, UpgradeStage::Migrating);
         let world = &mut cluster.world;
-        world.observed.states.get_mut("kv-1").unwrap().ring_format = version.number() + 1;
+        world.observed.states.get_mut("kv-1").unwrap().ring_format = OLD.number() - 1;
         assert!(!world.has_pending_change());
         let refused = propose(None, world.document.upgraded_to(OLD).unwrap(), 1, &world.observed);
         assert!(refused.unwrap_err()[0].contains("kv-1 runs a version that cannot read"));
@@ -136,24 +145,24 @@ fn earlier_versions_reach_the_baseline_once_every_process_supports_it() {
         assert!(!world.has_pending_change());
         world.heal();
         let status = cluster.settle();
-        assert_eq!((&*status.current, status.seconds_left), ("0.3", Some(WINDOW_SECONDS)));
+        assert_eq!((&*status.current, status.seconds_left), ("0.5", Some(WINDOW_SECONDS)));
     }
 }
 
 #[test]
 fn a_new_ring_can_have_the_formats_of_the_previous_release() {
     let world = World::new(3, 5);
-    for (restoring, format) in [(false, 13), (true, 14)] {
+    for restoring in [false, true] {
         let defaults = CoordinatorConfig::new(CLUSTER, Vec::new());
         let config = CoordinatorConfig { restoring, initial_version: OLD, ..defaults };
         let document = first_document(&config, &world.desired.members, &world.observed).unwrap();
-        assert_eq!((document.format, document.restoring), (format, false));
+        assert_eq!((document.format, document.restoring), (16, restoring));
     }
 }
 
 #[test]
 fn a_version_that_one_shard_has_recorded_is_never_withdrawn() {
-    for (version, next) in ClusterVersion::all().zip(ClusterVersion::all().skip(1)) {
+    for (version, next) in ClusterVersion::all().filter_map(|it| Some((it, it.next()?))) {
         let mut cluster = Cluster::at(version, 5);
         cluster.is_rolled_out = false;
         let world = &mut cluster.world;
@@ -177,7 +186,7 @@ fn no_rollback_is_offered_while_an_unreachable_shard_may_have_finalized() {
     cluster.apply(Event::RestartCoordinator);
     cluster.apply(Event::Pin(true));
     let status = cluster.run(1);
-    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalizing, "0.5.0"));
+    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalizing, "0.6.0"));
     cluster.world.heal();
     assert_eq!(cluster.settle().stage, UpgradeStage::Pinned);
 }

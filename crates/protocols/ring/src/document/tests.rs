@@ -4,7 +4,7 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 16] = [
+const FIXTURES: [(u32, &str); 17] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
@@ -21,6 +21,7 @@ const FIXTURES: [(u32, &str); 16] = [
     (14, include_str!("../../fixtures/ring-document-14.json")),
     (15, include_str!("../../fixtures/ring-document-15.json")),
     (16, include_str!("../../fixtures/ring-document-16.json")),
+    (17, include_str!("../../fixtures/ring-document-17.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -90,7 +91,7 @@ fn every_format_maps_to_a_version_and_a_mode_and_back() {
         assert_eq!(encoded, document);
         document.version().number()
     });
-    assert_eq!(versions, [2, 2, 2, 2, 5, 5, 7, 7, 9, 9, 11, 11, 13, 13, 15, 16]);
+    assert_eq!(versions, [2, 2, 2, 2, 5, 5, 7, 7, 9, 9, 11, 11, 13, 13, 15, 16, 17]);
 }
 
 #[test]
