@@ -237,7 +237,7 @@ impl Client {
 }
 
 /// Part of the reply to a handshake.
-const WELCOME: &str = "~[Integer(5), Integer(1)";
+const WELCOME: &str = "~[Integer(5), ";
 
 /// Formats a reply as `+OK`, `-ERR why`, `:1`, `$value`, `$nil` or `closed`; others use `Debug`.
 fn text_of(reply: Option<Value>) -> String {

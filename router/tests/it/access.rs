@@ -105,6 +105,6 @@ fn the_router_presents_its_token_to_shards() {
         World::start_with(1, |config| config.access = Access { token, ..Access::default() });
     assert_eq!(world.client().call("SET a 1"), "OK");
     let mut direct = Client::connect(world.shards[0].shard.addresses.resp.port());
-    let refusal = direct.call("RINGKV.HELLO 1 ROUTER cluster incarnation");
+    let refusal = direct.call("RINGKV.HELLO 1 ROUTER cluster incarnation x RESP3 TXN 1 MICROS 5");
     assert!(refusal.starts_with("-WRONGTOKEN"), "the shard must require the token: {refusal}");
 }

@@ -49,7 +49,7 @@ pub(crate) struct State {
     pub(crate) leaves: bool,
     /// Simulates an older release that lacks the OLD option of RINGKV.PUT, and compact requests.
     pub(crate) is_old_release: bool,
-    /// Fails every request for receipts.
+    /// Reports that the shard has dropped all receipts.
     pub(crate) loses_receipts: bool,
     /// The commands that the shard has executed, excluding the router's own.
     pub(crate) executed: Vec<String>,

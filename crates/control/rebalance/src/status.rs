@@ -465,10 +465,7 @@ pub enum ChangeError {
     )]
     ClassicPlacement,
     /// The ring document has a format without chosen tokens.
-    #[error(
-        "the cluster cannot be balanced until hash tags are on and every shard and router has \
-         been upgraded; finish the upgrade, and run `ringkv hash-tags` or set spec.hashTags"
-    )]
+    #[error("the cluster cannot be balanced until it has been migrated; finish the upgrade")]
     OlderRing,
     /// The user tried to accept the loss of a volume that is not reported as lost.
     #[error("volume {incarnation} of shard {name} is not reported as lost; see `lost` in /status")]

@@ -45,7 +45,7 @@ fn commands_and_scripts_combine_any_keys() {
     fixture.call("SELECT 1");
     for line in ["MSETNX a 1 {x}b 2", script] {
         let refused = fixture.call(line);
-        assert!(refused.contains("--colocate-db N` or spec.colocatedDatabases"), "{refused}");
+        assert!(refused.contains("hash tag"), "{refused}");
     }
 }
 

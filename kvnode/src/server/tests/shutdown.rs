@@ -44,7 +44,7 @@ fn a_router_is_notified_and_served_until_it_disconnects() {
         router.send(&["SET k v"]).await;
         server.wait_for_commands(3).await;
         // A partial command keeps this connection open until it sends its handshake.
-        late.write(b"*5\r\n").await;
+        late.write(b"*11\r\n").await;
         server.start_shutdown().await;
         server.engine.resume();
         router.expect_replies(&["+OK", LEAVING]).await;

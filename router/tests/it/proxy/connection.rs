@@ -129,7 +129,9 @@ impl Connection<'_> {
             self.refused = self.refused.union(&refusal.range().into());
             self.refuse(&refusal.text_for_router()).await?;
         } else if spec.id == Id::RingkvSettle && proxy.state().loses_receipts {
-            self.refuse("ERR the receipts are lost").await?;
+            // The number below which receipts may be missing, and no receipt.
+            self.forward(sent).await?;
+            encode::bulk(&mut self.to_router, &u64::MAX.to_be_bytes());
         } else if proxy.state().is_old_release && text.ends_with(" OLD") {
             self.refuse(SYNTAX_ERROR).await?;
         } else {

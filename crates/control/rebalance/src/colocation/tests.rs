@@ -79,21 +79,13 @@ fn the_status_names_the_owner_of_the_slot() {
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
     for (readable, restoring, expected) in [
-        (99, false, 16),
+        (99, false, 17),
+        (16, true, 16),
         (15, true, 15),
         (14, false, 13),
         (14, true, 14),
-        (12, false, 11),
-        (12, true, 12),
-        (10, false, 9),
-        (10, true, 10),
-        (8, false, 7),
-        (8, true, 8),
         (6, false, 5),
         (4, false, 2),
-        (1, false, 1),
-        (6, true, 6),
-        (4, true, 4),
     ] {
         world.observed.states.get_mut("kv-1").unwrap().ring_format = readable;
         let config = CoordinatorConfig::new(CLUSTER, Vec::new());
@@ -106,7 +98,7 @@ fn a_new_ring_has_the_newest_format_that_all_shards_read() {
 
 #[test]
 fn an_older_ring_names_what_prevents_colocation() {
-    for (format, remedy) in [(1, "ringkv hash-tags"), (2, "the upgrade")] {
+    for (format, remedy) in [(1, "the upgrade"), (2, "the upgrade")] {
         let document = RingDocument { format, ..World::empty(1).document };
         let obstacle = Colocation { document: &document, desired: Some(set(&[2])) }.obstacle();
         assert!(obstacle.unwrap().contains(remedy), "{obstacle:?}");

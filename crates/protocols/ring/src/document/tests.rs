@@ -193,15 +193,15 @@ fn invalid_chosen_tokens_are_rejected() {
 
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 17, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(17));
+    let error = RingDocument::from_json(br#"{"format": 18, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(18));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
 
 #[test]
 fn invalid_documents_are_rejected() {
-    check_invalid(|document| document.format = 17, "format 17");
+    check_invalid(|document| document.format = 18, "format 18");
     // Release 0.3.0 would ignore the field, and serve a partly restored cluster.
     check_invalid(|ring| (ring.format, ring.restoring) = (13, true), "the field `restoring`");
     let two = DatabaseSet::from_iter([2]);
