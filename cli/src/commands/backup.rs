@@ -383,7 +383,7 @@ async fn find_history(args: &HistoryArgs) -> Result<Report, Failure> {
         let location = args.catalog.location.clone().into_os_string();
         let start: Vec<OsString> = vec!["ringkv".into(), "restore".into(), location];
         let words = [start, args.key.arguments(), args.catalog.storage.arguments()].concat();
-        Vec::from_iter(words.iter().map(|word| history::quote(word.as_encoded_bytes()))).join(" ")
+        Vec::from_iter(words.iter().map(|word| humanize::quote(word.as_encoded_bytes()))).join(" ")
     });
     let (mut document, text) = history::report(&histories, &query, &source);
     document["warnings"] = json!(progress.reading().warnings);

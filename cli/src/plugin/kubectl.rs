@@ -16,6 +16,7 @@ use tokio::time::{Instant, interval_at, timeout};
 
 use super::child;
 use crate::failure::Failure;
+use crate::output::humanize;
 
 const MAX_OUTPUT_BYTES: u64 = 128 << 20;
 /// How much of kubectl's standard error is kept. The end has the error.
@@ -97,11 +98,7 @@ impl KubectlOptions {
 
     /// A kubectl command with these options, for the user to paste into a shell.
     fn command_line(&self, arguments: &str) -> String {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:@,+".contains(c);
-        let quote = |flag: String| match flag.chars().all(is_plain) {
-            true => format!(" {flag}"),
-            false => format!(" '{}'", flag.replace('\'', r"'\''")),
-        };
+        let quote = |flag: String| format!(" {}", humanize::quote(flag.as_bytes()));
         // The plugin has another name for this option.
         let rename =
             |flag: String| match arguments.starts_with("ringkv ") && flag.starts_with("--user=") {

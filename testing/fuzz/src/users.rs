@@ -8,7 +8,7 @@ pub(crate) fn file(bytes: &[u8]) {
     let users = match Users::parse(bytes) {
         Ok(users) => users,
         Err(UsersError::Line(number, _)) => return assert!((1..=bytes.len()).contains(&number)),
-        Err(UsersError::TooLarge) => return,
+        Err(UsersError::TooLarge | UsersError::Text(_)) => return,
     };
     let text = String::from_utf8_lossy(bytes);
     // Other encodings would need the decoder under test.

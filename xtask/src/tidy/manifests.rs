@@ -6,11 +6,12 @@ use super::{File, PURE_CRATES, Violations};
 /// The only crate that may have lints of its own, which allow unsafe code.
 const MAY_BE_UNSAFE: &str = "crates/foundation/resolver/Cargo.toml";
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 22] = [
+const PURE_DEPENDENCIES: [&str; 23] = [
     "bytes",
     "ciborium-ll",
     "crc",
     "crc-fast",
+    "data-encoding",
     "half",
     "handoff",
     "insta",

@@ -5,7 +5,7 @@ use backup::archive::{Effect, History, HistoryQuery, KeyChange, format_time};
 use serde_json::{Value, json};
 
 use super::archives::period;
-use crate::output::humanize;
+use crate::output::humanize::{self, quote};
 
 /// A counter changes at every point. The JSON output has all changes.
 const MAX_ROWS_SHOWN: usize = 50;
@@ -116,18 +116,6 @@ fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &str) -
         quote(&pattern),
         if overwrites { " --overwrite" } else { "" }
     )
-}
-
-/// Formats bytes as one word for a shell, without any that a terminal would interpret.
-pub(super) fn quote(bytes: &[u8]) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
-    match str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
-        Ok(text) if !text.contains(char::is_control) => {
-            format!("'{}'", text.replace('\'', r"'\''"))
-        }
-        _ => format!("$'{}'", bytes.escape_ascii()),
-    }
 }
 
 #[cfg(test)]

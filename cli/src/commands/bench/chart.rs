@@ -58,5 +58,5 @@ fn read(path: &Path) -> anyhow::Result<String> {
     let read = File::open(path)?.take(MAX_CSV_BYTES + 1).read_to_end(&mut bytes)?;
     let is_within_limit = read as u64 <= MAX_CSV_BYTES;
     ensure!(is_within_limit, "the file is larger than {MAX_CSV_BYTES} bytes; plot a subset of it");
-    Ok(shell::text::decode(&bytes))
+    Ok(shell::text::decode(&bytes)?.into_owned())
 }

@@ -173,7 +173,8 @@ impl ClusterFile {
             format: u32,
         }
         let unreadable = |error: serde_json::Error| ClusterFileError::Unreadable(error.to_string());
-        let text = shell::text::decode(json);
+        let text = shell::text::decode(json)
+            .map_err(|error| ClusterFileError::Unreadable(error.to_string()))?;
         let json = text.as_bytes();
         if !ring::has_valid_checksum(json) {
             return Err(ClusterFileError::Unreadable("checksum mismatch".to_owned()));
@@ -301,7 +302,7 @@ pub(super) fn initial_names(count: u16) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use shell::text::{BOM, Encoding};
+    use shell::text::BOM;
 
     use super::*;
 
@@ -411,11 +412,14 @@ mod tests {
         let json = ring::with_checksum(FIXTURE);
         let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
         for text in [&format!("{BOM}{json}\n\n"), json.trim_end(), &windows] {
-            for encoding in [Encoding::Utf8, Encoding::Utf16Le] {
-                let read = ClusterFile::from_json(&encoding.encode(text));
-                assert_eq!(read, Ok(ClusterFile::example()), "{encoding:?}: {text}");
-            }
+            assert_eq!(
+                ClusterFile::from_json(text.as_bytes()),
+                Ok(ClusterFile::example()),
+                "{text}"
+            );
         }
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(ClusterFile::from_json(&utf16), Ok(ClusterFile::example()));
     }
 
     #[test]

@@ -176,7 +176,7 @@ impl DataDir {
     fn load_json<T: Default + DeserializeOwned>(&self, name: &str) -> anyhow::Result<T> {
         let path = self.root.join(name);
         let read = || match durable_file::if_exists(fs::read(&path))? {
-            Some(json) => anyhow::Ok(serde_json::from_str(&shell::text::decode(&json))?),
+            Some(json) => anyhow::Ok(serde_json::from_str(&shell::text::decode(&json)?)?),
             None => Ok(T::default()),
         };
         read().map_err(|error| anyhow!("cannot read {}: {error}", path.display()))

@@ -342,9 +342,11 @@ fn parse_selector(body: Result<Bytes, BytesRejection>) -> Result<ShardSelector, 
 }
 
 fn parse_json<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, ApiError> {
+    let text = shell::text::decode(body)
+        .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))?;
     // Require an object, because serde would also accept an array of the fields in order.
     let object: serde_json::Map<String, serde_json::Value> =
-        serde_json::from_str(&shell::text::decode(body)).map_err(|error| {
+        serde_json::from_str(&text).map_err(|error| {
             ApiError::bad_request(format!(
                 "the body is not a JSON object: {error}; expected {fields}"
             ))

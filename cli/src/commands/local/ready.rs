@@ -131,11 +131,7 @@ impl TlsHints {
 
 /// Formats a path as one word for a POSIX shell.
 fn quote(path: &Path) -> String {
-    let path = path.to_string_lossy();
-    if path.chars().all(|c| c.is_alphanumeric() || "/._-+:@".contains(c)) {
-        return path.into_owned();
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
+    humanize::quote(path.as_os_str().as_encoded_bytes())
 }
 
 /// Describes what the cluster is waiting for before it is ready.

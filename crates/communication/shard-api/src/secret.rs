@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::http::header::HeaderValue;
 use resp::redis::{DEFAULT_USER, PasswordCheck, User};
-use shell::text::{self, BOM, Encoding};
+use shell::text::{self, BOM, TextError};
 use subtle::ConstantTimeEq as _;
 
 /// The maximum length of a secret, in bytes.
@@ -71,6 +71,12 @@ pub fn credentials<'a>(authorization: &'a [u8], scheme: &str) -> Option<&'a [u8]
 #[error("{0}")]
 pub struct SecretError(String);
 
+impl From<TextError> for SecretError {
+    fn from(error: TextError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 fn too_long() -> SecretError {
     SecretError(format!("it is longer than {MAX_SECRET_BYTES} bytes"))
 }
@@ -98,16 +104,16 @@ fn without_bom(mut bytes: &[u8]) -> &[u8] {
 }
 
 impl Secret {
-    /// Creates a secret from `bytes`, trimming surrounding whitespace.
+    /// Creates a secret from `bytes`, without surrounding whitespace or a byte order mark.
     ///
     /// # Errors
     /// Fails if the result is empty, too long, or not valid in an HTTP header.
     pub fn new(bytes: &[u8]) -> Result<Self, SecretError> {
-        let bytes = bytes.trim_ascii();
-        if without_bom(bytes).is_empty() {
+        let bytes = without_bom(bytes.trim_ascii());
+        if bytes.is_empty() {
             return Err(SecretError("it is empty".to_owned()));
         }
-        if without_bom(bytes).len() > MAX_SECRET_BYTES {
+        if bytes.len() > MAX_SECRET_BYTES {
             return Err(too_long());
         }
         if bytes.iter().any(u8::is_ascii_control) {
@@ -117,32 +123,26 @@ impl Secret {
         Ok(Self(bytes.into()))
     }
 
-    /// Creates a secret from the contents of a file, which may be in UTF-16. A UTF-8 byte order
-    /// mark is kept: older releases treat it as part of the token, and expect it from their peers.
+    /// Creates a secret from the contents of a text file.
     ///
     /// # Errors
-    /// Fails if the contents are not a valid secret.
+    /// Fails if the contents are not text, or not a valid secret.
     pub fn decode(bytes: &[u8]) -> Result<Self, SecretError> {
-        // Try the raw bytes before decoding, because a random secret may look like UTF-16.
-        Self::new(bytes).or_else(|error| match Encoding::of(bytes) {
-            Encoding::Utf16Le | Encoding::Utf16Be => Self::new(text::decode(bytes).as_bytes()),
-            Encoding::Utf8 | Encoding::Windows1252 => Err(error),
-        })
+        Self::new(text::decode(bytes)?.as_bytes())
     }
 
-    /// Reads a password from a file as an editor would show it: UTF-16 is converted to UTF-8, and a
-    /// byte order mark is dropped.
+    /// Reads a password from a text file.
     ///
     /// # Errors
     /// Fails if the file cannot be read or does not contain a valid secret.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        read_file(path, Self::decode).map(|secret| Self(without_bom(&secret.0).into()))
+        read_file(path, Self::decode)
     }
 
     /// Compares `given` with the secret in a time that depends only on the length of `given`. A
-    /// byte order mark is ignored on both sides, because some clients send their file verbatim.
+    /// byte order mark is ignored, because some clients send their file verbatim.
     pub fn matches(&self, given: &[u8]) -> bool {
-        let (secret, given) = (without_bom(&self.0), without_bom(given));
+        let (secret, given) = (&self.0, without_bom(given));
         let pairs = given.iter().zip(secret.iter().cycle()).take(MAX_SECRET_BYTES);
         pairs.fold(secret.len().ct_eq(&given.len()), |same, (a, b)| same & a.ct_eq(b)).into()
     }
@@ -245,29 +245,42 @@ mod tests {
         file
     }
 
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
     #[test]
     fn a_password_file_is_decoded_like_a_text_file() {
-        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
-            for password in ["sésame", &"x".repeat(MAX_SECRET_BYTES)] {
-                for (start, end) in [("", ""), (BOM, ""), (BOM, "\r\n"), (BOM, " \r\n\r\n\r\n")] {
-                    let file = file_with(&encoding.encode(&format!("{start}{password}{end}")));
-                    let secret = Secret::read(file.path()).expect("a secret");
-                    assert_eq!(secret.reveal(), password.as_bytes(), "{encoding:?}");
+        for password in ["sésame", &"x".repeat(MAX_SECRET_BYTES)] {
+            for end in ["", "\r\n", " \r\n\r\n\r\n"] {
+                let marked = format!("{BOM}{password}{end}");
+                for file in [utf16(&marked), format!("{password}{end}").into(), marked.into()] {
+                    let secret = Secret::read(file_with(&file).path()).expect("a secret");
+                    assert_eq!(secret.reveal(), password.as_bytes());
                 }
             }
-            let empty = file_with(&encoding.encode("\u{feff}\r\n"));
-            assert!(Secret::read(empty.path()).is_err(), "{encoding:?}");
+        }
+        assert!(Secret::decode(&utf16("\u{feff}\r\n")).is_err());
+    }
+
+    #[test]
+    fn a_file_that_is_not_text_does_not_become_another_secret() {
+        for (file, cause) in [(b"caf\xe9".into(), "neither UTF-8"), (utf16("secret"), "NUL bytes")]
+        {
+            let file = file_with(&file);
+            for error in [Secret::read(file.path()).err(), crate::Token::open(file.path()).err()] {
+                let error = error.expect("refused").to_string();
+                assert!(error.contains(cause) && error.contains("save it as UTF-8"), "{error}");
+            }
         }
     }
 
     #[test]
-    fn a_file_with_a_bom_or_invalid_utf8_matches_its_raw_bytes() {
-        for raw in [&b"\xef\xbb\xbfsecret"[..], b"caf\xe9", b"\xff\xfeab"] {
-            let file = file_with(raw);
-            assert!(Secret::read(file.path()).expect("a password").matches(raw), "{raw:?}");
-            assert_eq!(crate::Token::open(file.path()).expect("a token").primary().reveal(), raw);
-        }
-        assert!(!Secret::new(b"secret").expect("a secret").matches(BOM.as_bytes()));
+    fn a_client_may_send_the_byte_order_mark_of_its_file() {
+        let file = b"\xef\xbb\xbfsecret";
+        let secret = Secret::decode(file).expect("a secret");
+        assert!(secret.matches(file) && secret.matches(b"secret"));
+        assert!(!secret.matches(BOM.as_bytes()));
     }
 
     #[test]

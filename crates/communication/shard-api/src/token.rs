@@ -46,14 +46,12 @@ impl Tokens {
     /// # Errors
     /// Fails unless there are one or two valid tokens, each on its own line.
     pub fn decode(bytes: &[u8]) -> Result<Self, SecretError> {
-        Secret::decode(bytes).map(Self::from).or_else(|error| {
-            Self::pair(bytes).or_else(|| Self::pair(text::decode(bytes).as_bytes())).ok_or(error)
-        })
-    }
-
-    fn pair(bytes: &[u8]) -> Option<Self> {
-        let mut lines = bytes.trim_ascii().splitn(2, |byte| *byte == b'\n').map(Secret::new);
-        Some(Self { primary: lines.next()?.ok()?, secondary: Some(lines.next()?.ok()?) })
+        let text = text::decode(bytes)?;
+        let (primary, secondary) = match text.trim_ascii().split_once('\n') {
+            Some((first, second)) => (first, Some(Secret::new(second.as_bytes())?)),
+            None => (&*text, None),
+        };
+        Ok(Self { primary: Secret::new(primary.as_bytes())?, secondary })
     }
 
     /// Returns the contents of a token file.
@@ -156,14 +154,14 @@ pub fn token_route<S: Clone + Send + Sync + 'static>(token: Option<Token>) -> Ro
 mod tests {
     use std::fs;
 
-    use shell::text::Encoding;
-
     use super::*;
 
     #[test]
     fn a_file_has_one_or_two_tokens() {
-        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
-            let decode = |text: &str| Tokens::decode(&encoding.encode(text));
+        let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let encodings: [fn(&str) -> Vec<u8>; 2] = [|text| text.into(), utf16];
+        for encode in encodings {
+            let decode = |text: &str| Tokens::decode(&encode(text));
             let tokens = decode("\u{feff}old\r\n\r\nnew\r\n").unwrap();
             let roles = [b"old", b"new", b"any"].map(|it| tokens.role_of(it));
             assert_eq!(roles, [Some(TokenRole::Primary), Some(TokenRole::Secondary), None]);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use resp::commands::{Rights, Role};
 use resp::redis::{User, parse_database};
 use ring::DatabaseSet;
-use shell::text::{self, BOM};
+use shell::text::{self, BOM, TextError};
 
 use crate::secret::{MAX_SECRET_BYTES, Secret};
 
@@ -38,6 +38,9 @@ pub enum UsersError {
     /// The file is larger than [`MAX_USERS_FILE_BYTES`].
     #[error("it is larger than {MAX_USERS_FILE_BYTES} bytes; remove users or comments")]
     TooLarge,
+    /// The file is not text.
+    #[error(transparent)]
+    Text(#[from] TextError),
     /// The line with this number, counted from 1, is invalid.
     #[error("line {0}: {1}")]
     Line(usize, LineError),
@@ -101,17 +104,17 @@ pub enum LineError {
 }
 
 impl Users {
-    /// Parses a users file in any common encoding. Blank lines and lines that start with `#` are
-    /// ignored, so an empty file has no users.
+    /// Parses a users file. Blank lines and lines that start with `#` are ignored, so an empty file
+    /// has no users.
     ///
     /// # Errors
-    /// Fails if the file is too large, or at its first invalid line.
+    /// Fails if the file is too large or is not text, or at its first invalid line.
     pub fn parse(bytes: &[u8]) -> Result<Self, UsersError> {
         if bytes.len() > MAX_USERS_FILE_BYTES {
             return Err(UsersError::TooLarge);
         }
         let mut users = Self::default();
-        for (number, line) in (1..).zip(decode(bytes).split('\n')) {
+        for (number, line) in (1..).zip(decode(bytes)?.split('\n')) {
             // Concatenating files leaves byte order marks in the middle.
             let line = line.trim_start_matches(BOM).trim();
             users.has_comments |= line.starts_with('#');
@@ -135,9 +138,9 @@ impl Users {
             return bytes.to_vec();
         }
         let text = decode(bytes);
-        let lines = text.split('\n');
-        let kept = lines.map(|line| if Self::parse(line.as_bytes()).is_ok() { line } else { "#" });
-        Vec::from_iter(kept).join("\n").into_bytes()
+        let lines = text.as_ref().map_or(bytes, String::as_bytes).split(|byte| *byte == b'\n');
+        let kept = lines.map(|line| if Self::parse(line).is_ok() { line } else { b"#" });
+        Vec::from_iter(kept).join(&b'\n')
     }
 
     /// The number of the first line whose role names databases.
@@ -191,8 +194,8 @@ impl Users {
 }
 
 /// The text of a file, with every kind of line break as `\n`.
-fn decode(bytes: &[u8]) -> String {
-    text::decode(bytes).replace("\r\n", "\n").replace('\r', "\n")
+fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    Ok(text::decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
@@ -246,7 +249,7 @@ fn parse_password(word: &str) -> Result<Secret, LineError> {
     if word.starts_with(['#', '"', '\'']) {
         return Err(LineError::Quoted);
     }
-    // The decoder puts the replacement character in place of bytes that are not text.
+    // Editors put the replacement character in place of bytes that are not text.
     if word.contains(char::REPLACEMENT_CHARACTER) || word.contains(BOM) {
         return Err(LineError::Password);
     }
@@ -256,9 +259,11 @@ fn parse_password(word: &str) -> Result<Secret, LineError> {
 
 #[cfg(test)]
 mod tests {
-    use shell::text::Encoding;
-
     use super::*;
+
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
 
     fn role_with(users: &Users, name: &str, password: &str) -> Option<Role> {
         users.authenticate(name.as_bytes(), password.as_bytes()).map(|user| user.rights.role)
@@ -286,16 +291,16 @@ mod tests {
     #[test]
     fn files_are_read_as_editors_save_them() {
         let lines = ["# staff", "", "  ann\tREAD  sésame ", " # bob", "bob\u{a0}admin b"];
-        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
-            for (start, end) in [("", "\n"), (BOM, "\r\n"), ("", "\r"), (BOM, "\n\u{feff}")] {
-                let users = Users::parse(&encoding.encode(&format!("{start}{}", lines.join(end))));
-                let users = users.expect("users");
-                assert_eq!(role_with(&users, "ann", "sésame"), Some(Role::Read), "{encoding:?}");
+        for end in ["\n", "\r\n", "\r", "\n\u{feff}"] {
+            let marked = format!("{BOM}{}", lines.join(end));
+            for file in [utf16(&marked), marked.into(), lines.join(end).into()] {
+                let users = Users::parse(&file).expect("users");
+                assert_eq!(role_with(&users, "ann", "sésame"), Some(Role::Read), "{file:?}");
                 assert_eq!((users.count(), users.role("bob")), (2, Some(Role::Admin)));
             }
         }
-        let users = Users::parse(b"ann read s\xe9same").expect("users");
-        assert_eq!(role_with(&users, "ann", "sésame"), Some(Role::Read));
+        assert_eq!(Users::parse(b"ann read s\xe9same"), Err(TextError::Invalid.into()));
+        assert_eq!(Users::parse(&utf16("ann read a")), Err(TextError::Nul.into()));
         for (empty, is_blank) in [("", true), ("\u{feff}\r\n", true), ("# nobody", false)] {
             let users = Users::parse(empty.as_bytes()).expect("users");
             assert_eq!((users.count(), users.is_blank()), (0, is_blank));
@@ -335,7 +340,7 @@ mod tests {
             ("bob read >hunter2", LineError::AclRule),
             ("bob read hunter2 #comment", LineError::Quoted),
             ("bob read \"hunter2 two\"", LineError::Quoted),
-            ("bob read hunter2\0", LineError::Password),
+            ("bob read hunter2\x01", LineError::Password),
             ("bob read hunter2\u{fffd}", LineError::Password),
             (&format!("bob read hunter2 {password}p"), LineError::Password),
             ("ann write hunter2", LineError::Duplicate),
@@ -367,9 +372,10 @@ mod tests {
 
     #[test]
     fn invalid_lines_can_be_left_out() {
-        let valid = Encoding::Utf16Le.encode("admin admin admin\r\n");
+        let valid = utf16("\u{feff}admin admin admin\r\n");
         assert_eq!(Users::without_invalid_lines(&valid), valid);
-        let file = Encoding::Utf16Le.encode("ann read a\r\nbob write 1,2 b\r\ncy read:1 c");
+        let file = utf16("\u{feff}ann read a\r\nbob write 1,2 b\r\ncy read:1 c");
         assert_eq!(Users::without_invalid_lines(&file), b"ann read a\n#\ncy read:1 c");
+        assert_eq!(Users::without_invalid_lines(b"ann read \xe9\ncy read c"), b"#\ncy read c");
     }
 }

@@ -1,6 +1,7 @@
 //! Pure. What can be wrong with a certificate or key file, and how to repair it.
 
 use rustls::CertificateError;
+use shell::text::TextError;
 
 /// A problem with one file. The message never contains key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +21,8 @@ pub enum Cause {
     Missing(&'static str),
     #[error("is larger than {0} bytes; remove everything but the certificates or the key")]
     TooLarge(usize),
+    #[error("cannot be read: {0}")]
+    Text(#[from] TextError),
     #[error("must be one of off, accept, use and require")]
     UnknownMode,
     #[error("is in DER format; convert it to PEM with `openssl {0} -inform der -in FILE`")]

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use data_encoding::HEXLOWER;
 use ring_crypto::digest::{Context, SHA256};
+use shell::text;
 
 use crate::certificate::certificates;
 use crate::error::{Cause, Error};
 use crate::mode::{Mode, Scope};
-use crate::pem;
 
 /// The file with the [`Mode`]. Without it, TLS is required.
 pub const MODE_FILE: &str = "mode";
@@ -73,9 +74,11 @@ impl Files {
             }
             bytes => Ok(bytes),
         };
-        let mode = read(MODE_FILE)?.map(|mode| pem::ascii(&mode).trim().parse()).transpose()?;
+        let mode = read(MODE_FILE)?.map(|mode| {
+            text::decode(&mode).map_err(|it| Cause::Text(it).in_file(MODE_FILE))?.trim().parse()
+        });
         Ok(Self {
-            mode: mode.unwrap_or(Mode::Require),
+            mode: mode.transpose()?.unwrap_or(Mode::Require),
             certificate: read(CERTIFICATE_FILE)?.unwrap_or_default(),
             key: read(KEY_FILE)?.unwrap_or_default(),
             ca: read(CA_FILE)?.unwrap_or_default(),
@@ -120,5 +123,5 @@ impl fmt::Debug for Files {
 
 /// The start of a hash, in hexadecimal.
 pub(crate) fn short_hex(hash: &[u8]) -> String {
-    hash.iter().take(DIGEST_BYTES).map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(hash.get(..DIGEST_BYTES).unwrap_or(hash))
 }

@@ -5,6 +5,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
+use shell::text;
 
 use crate::der;
 use crate::error::Cause;
@@ -12,7 +14,6 @@ use crate::error::Cause;
 const BEGIN: &str = "-----BEGIN ";
 /// The base64 encoding of the first nine bytes of [`BEGIN`].
 const ENCODED_BEGIN: &str = "LS0tLS1CRUdJ";
-const LINE_CHARS: usize = 64;
 
 /// One block, not yet decoded.
 pub(crate) struct Block {
@@ -35,19 +36,13 @@ impl Block {
     }
 }
 
-/// The ASCII text of a file in UTF-8 or UTF-16. Dropping NUL and non-ASCII bytes removes byte order
-/// marks and the unused halves of UTF-16 code units, also in files joined with `cat`.
-pub(crate) fn ascii(file: &[u8]) -> String {
-    file.iter().filter(|byte| matches!(byte, 1..=127)).map(|byte| char::from(*byte)).collect()
-}
-
 /// The blocks of `file`, ignoring the text around them. If there is none, the error names the
 /// file's format where it is recognizable.
 pub(crate) fn blocks(file: &[u8]) -> Result<Vec<Block>, Cause> {
     if let Some(cause) = binary_format(file) {
         return Err(cause);
     }
-    let text = ascii(file);
+    let text = text::decode(file)?;
     if text.trim_start().starts_with(ENCODED_BEGIN) {
         return Err(Cause::EncodedTwice);
     }
@@ -57,7 +52,7 @@ pub(crate) fn blocks(file: &[u8]) -> Result<Vec<Block>, Cause> {
 fn block(text: &str) -> Option<Block> {
     let (label, rest) = text.split_once("-----")?;
     let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
-    Some(Block { label: label.to_owned(), body: body.split_ascii_whitespace().collect() })
+    Some(Block { label: label.to_owned(), body: body.split_whitespace().collect() })
 }
 
 /// Tells the binary formats apart by the first element of their outer sequence.
@@ -80,10 +75,5 @@ fn binary_format(file: &[u8]) -> Option<Cause> {
 }
 
 pub(crate) fn encode(label: &str, der: &[u8]) -> String {
-    let mut text = format!("{BEGIN}{label}-----\n");
-    for line in der.chunks(LINE_CHARS / 4 * 3) {
-        STANDARD.encode_string(line, &mut text);
-        text.push('\n');
-    }
-    text + &format!("-----END {label}-----\n")
+    pem::encode_config(&Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }

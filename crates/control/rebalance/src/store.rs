@@ -89,14 +89,16 @@ impl FileRingStore {
             let location = self.path.display().to_string();
             RingStoreError::Invalid { location, error }
         };
-        match fs::read(&self.path).map(|bytes| shell::text::decode(&bytes).into_bytes()) {
-            Ok(json) if !ring::has_valid_checksum(&json) => {
-                Err(invalid(DocumentError::Unreadable("checksum mismatch".to_owned())))
-            }
-            Ok(json) => RingDocument::from_json(&json).map(Some).map_err(invalid),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.io_error("read", &error)),
+        let read = durable_file::if_exists(fs::read(&self.path));
+        let Some(bytes) = read.map_err(|error| self.io_error("read", &error))? else {
+            return Ok(None);
+        };
+        let unreadable = |reason| invalid(DocumentError::Unreadable(reason));
+        let json = shell::text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        if !ring::has_valid_checksum(json.as_bytes()) {
+            return Err(unreadable("checksum mismatch".to_owned()));
         }
+        RingDocument::from_json(json.as_bytes()).map(Some).map_err(invalid)
     }
 
     fn swap(

@@ -7,6 +7,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use data_encoding::HEXLOWER;
 use ring_crypto::aead::{self, Aad, LessSafeKey, Nonce};
 use ring_crypto::{digest, hkdf, hmac};
 use serde::{Deserialize, Serialize};
@@ -37,20 +38,13 @@ impl Hex256 {
     }
 
     pub(crate) fn parse(digits: &[u8]) -> Option<Self> {
-        let value = |digit: u8| match digit {
-            b'0'..=b'9' => Some(digit - b'0'),
-            b'a'..=b'f' => Some(digit - b'a' + 10),
-            _ => None,
-        };
-        let (pairs, []) = digits.as_chunks() else { return None };
-        let bytes = pairs.iter().map(|&[high, low]| Some((value(high)? << 4) | value(low)?));
-        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+        HEXLOWER.decode(digits).ok()?.try_into().ok().map(Self)
     }
 }
 
 impl fmt::Display for Hex256 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 
@@ -83,14 +77,21 @@ impl Key {
         let raw = candidates.into_iter().flatten().find_map(|bytes| bytes.try_into().ok());
         // A passphrase of the right length is not a random key.
         let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
-        let raw = raw.filter(|_| !file.iter().all(is_text));
-        let text: String = shell::text::decode(file).split_whitespace().collect();
-        let hex = || Hex256::parse(text.to_ascii_lowercase().as_bytes()).map(|hex| hex.0);
+        if let Some(raw) = raw.filter(|_| !file.iter().all(is_text)) {
+            return Ok(Self(raw));
+        }
+        let text = shell::text::decode(file).map_err(|error| {
+            Error::Usage(format!(
+                "the key file must contain 32 random bytes, or be text, but {error}"
+            ))
+        })?;
+        let text: String = text.split_whitespace().collect();
+        let hex = Hex256::parse(text.to_ascii_lowercase().as_bytes()).map(|hex| hex.0);
         let base64 = || {
             let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
             STANDARD_NO_PAD.decode(standard).ok()?.try_into().ok()
         };
-        raw.or_else(hex).or_else(base64).map(Self).ok_or_else(|| {
+        hex.or_else(base64).map(Self).ok_or_else(|| {
             let message = "the key file must contain 32 random bytes: raw, in hexadecimal or in \
                            base64; create one with `openssl rand -hex 32`";
             Error::Usage(message.to_owned())
@@ -156,7 +157,7 @@ impl Cipher {
 
 #[cfg(test)]
 mod tests {
-    use shell::text::{BOM, Encoding};
+    use shell::text::BOM;
 
     use super::*;
 
@@ -170,7 +171,7 @@ mod tests {
             [&raw[..], b"\n"].concat(),
             format!("{hex}\n").into(),
             format!("{BOM}{}\r\n{}\r\n", hex[..60].to_uppercase(), &hex[60..]).into(),
-            Encoding::Utf16Le.encode(&format!("{BOM}{hex}\r\n")),
+            format!("{BOM}{hex}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect(),
             format!("{base64}=\n").into(),
             base64.replace('+', "-").replace('/', "_").into(),
             base64.into(),
@@ -182,6 +183,21 @@ mod tests {
         for file in [&b""[..], passphrase, &raw[1..], &hex.as_bytes()[2..], &[7; 33]] {
             assert!(Key::parse(file).is_err(), "{}", file.escape_ascii());
         }
+    }
+
+    #[test]
+    fn a_raw_key_is_never_decoded_as_text() {
+        for start in [&b"\xff\xfe"[..], b"\xfe\xff", BOM.as_bytes(), b"a\0"] {
+            let mut raw = [b'a'; 32];
+            raw[..start.len()].copy_from_slice(start);
+            assert_eq!(Key::parse(&raw).unwrap().0, raw);
+        }
+    }
+
+    #[test]
+    fn a_key_in_another_encoding_is_to_be_converted_and_not_replaced() {
+        let error = Key::parse(&b"a\0".repeat(Hex256::DIGITS)).unwrap_err().to_string();
+        assert!(error.contains("save it as UTF-8") && !error.contains("openssl"), "{error}");
     }
 
     #[test]

@@ -276,6 +276,17 @@ async fn a_new_backup_survives_its_retention_even_if_another_seems_newer() {
     assert_eq!(left, [new, future]);
 }
 
+/// Release 0.5.0 has made this backup. Its key starts like UTF-16, and ends with a line break.
+#[tokio::test]
+async fn a_backup_with_a_key_of_raw_bytes_stays_readable() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/raw-key");
+    let key = Key::parse(include_bytes!("../fixtures/raw-key.bin")).unwrap();
+    let value = Value::String("hello".into());
+    let entry = Entry { database: 0, key: "greeting".into(), expiry_ms: None, value };
+    assert_eq!(contents(&open(&fixture), Some(&key)).await, [Item::Entry(entry)]);
+    assert!(verify_latest(&open(&fixture), None).await.is_err(), "it is not encrypted");
+}
+
 #[tokio::test]
 async fn backups_of_format_1_stay_readable() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1");

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use csv::{ReaderBuilder, StringRecord, Trim, WriterBuilder};
 use serde::Serialize;
-use shell::text::{self, Encoding};
+use shell::text::BOM;
 
 use crate::number;
 
@@ -63,23 +63,25 @@ pub fn write<R: Serialize>(rows: &[R]) -> anyhow::Result<String> {
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
-/// Returns the bytes that append `row` to `file`, matching its encoding, delimiter, decimal mark,
+/// Returns the bytes that append `row` to `file`, matching its delimiter, decimal mark,
 /// line ending and column order. An empty file also gets a header.
 ///
 /// # Errors
-/// Fails if the file lacks any of the row's columns.
+/// Fails if the file is not UTF-8, or lacks any of the row's columns.
 pub fn append<R: Serialize>(file: &[u8], row: &R) -> anyhow::Result<Vec<u8>> {
-    let (encoding, text) = (Encoding::of(file), text::decode(file));
+    let text = str::from_utf8(file).ok();
+    let text = text.context("the file is not UTF-8: save it as UTF-8, or write to another file")?;
+    let text = text.trim_start_matches(BOM);
     let ours = write(std::slice::from_ref(row))?;
     if text.trim().is_empty() {
-        return Ok(encoding.encode(&ours));
+        return Ok(ours.into());
     }
     let mut ours = records(&ours, b',');
     let (names, cells) = ours.next().zip(ours.next()).context("the row has no columns")?;
     let has_all = |columns: &[String]| names.iter().all(|name| columns.iter().any(|it| it == name));
-    let layout = Layout::find(&text, has_all)
+    let layout = Layout::find(text, has_all)
         .context("the file's columns do not match this version of ringkv: write to another file")?;
-    let first_row = layout.rows(&text).next().unwrap_or_default();
+    let first_row = layout.rows(text).next().unwrap_or_default();
     let has_decimal_comma = number::decimal_mark(first_row.iter()) == Some(',');
     let cell = |column: &String| match names.iter().zip(&cells).find(|(name, _)| name == column) {
         Some((_, cell)) if has_decimal_comma && cell.parse::<f64>().is_ok() => {
@@ -93,7 +95,7 @@ pub fn append<R: Serialize>(file: &[u8], row: &R) -> anyhow::Result<Vec<u8>> {
     let line = String::from_utf8(writer.into_inner()?)?;
     let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
     let start = if text.ends_with(['\n', '\r']) { "" } else { end };
-    Ok(encoding.encode(&format!("{start}{}{end}", line.trim_end_matches('\n'))))
+    Ok(format!("{start}{}{end}", line.trim_end_matches('\n')).into())
 }
 
 #[cfg(test)]
@@ -118,9 +120,15 @@ mod tests {
         ] {
             assert_eq!(append(file.as_bytes(), &RUN).expect(file), appended.as_bytes(), "{file}");
         }
-        let utf16 = |text| Encoding::Utf16Le.encode(text);
-        let appended = append(&utf16("\u{feff}mix\tp50_us\r\n"), &RUN).expect("appended");
-        assert_eq!(appended, utf16("get=70,set=30\t12.5\r\n"));
+    }
+
+    #[test]
+    fn utf8_is_not_appended_to_another_encoding() {
+        let utf16 = "\u{feff}mix\tp50_us\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [utf16, b"caf\xe9\nmix,p50_us\n".to_vec()] {
+            let error = append(&file, &RUN).expect_err("another encoding");
+            assert!(error.to_string().contains("save it as UTF-8"), "{error}");
+        }
     }
 
     #[test]

@@ -107,6 +107,8 @@ fn an_unusable_key_is_explained() {
         ([good.key.clone(), openssl.read("root.key")].concat(), "contains several private keys"),
         (good.key[..100].to_vec(), "has a PEM block that is cut off"),
         (STANDARD.encode(&good.key).into(), "is base64 of a PEM file"),
+        ([&b"caf\xe9\n"[..], &good.key].concat(), "cannot be read: it is neither UTF-8 nor"),
+        (good.key.iter().flat_map(|byte| [*byte, 0]).collect(), "cannot be read: it has NUL bytes"),
     ] {
         let broken = Files { key, ..good.clone() };
         assert_starts(&refusal(&broken, Scope::Clients, &[]), &format!("tls.key {expected}"));

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -390,10 +391,7 @@ pub fn parse_sha(word: &[u8]) -> Option<Sha> {
     if word.len() != 2 * sha.len() {
         return None;
     }
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    for (byte, &[high, low]) in sha.iter_mut().zip(word.as_chunks::<2>().0) {
-        *byte = (digit(high)? * 16 + digit(low)?) as u8;
-    }
+    HEXLOWER_PERMISSIVE.decode_mut(word, &mut sha).ok()?;
     Some(sha)
 }
 
@@ -410,7 +408,7 @@ pub fn script_digest(text: &[u8]) -> Sha {
 
 /// Returns [`script_digest`] as 40 hexadecimal digits.
 pub fn script_sha(text: &[u8]) -> String {
-    script_digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&script_digest(text))
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub struct InvalidEndpoint;
 impl Endpoint {
     /// The node's ID. All routers behind one address have the same, so they look like one node.
     pub(super) fn node_id(&self) -> String {
-        Sha1::digest(self.to_string()).iter().map(|byte| format!("{byte:02x}")).collect()
+        data_encoding::HEXLOWER.encode(&Sha1::digest(self.to_string()))
     }
 }
 

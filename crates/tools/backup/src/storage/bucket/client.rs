@@ -120,7 +120,8 @@ fn client_options(options: &StorageOptions) -> Result<ClientOptions, String> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let mut roots: Vec<_> = roots.filter_map(|root| Certificate::from_der(root).ok()).collect();
     if let Some(pem) = &options.ca_certificates {
-        let own = Certificate::from_pem_bundle(shell::text::decode(pem).as_bytes());
+        let pem = shell::text::decode(pem).map_err(|it| format!("--storage-ca-file: {it}"))?;
+        let own = Certificate::from_pem_bundle(pem.as_bytes());
         let own = own.ok().filter(|certificates| !certificates.is_empty());
         roots.extend(own.ok_or("--storage-ca-file must contain certificates in PEM format")?);
     }
