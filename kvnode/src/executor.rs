@@ -48,7 +48,6 @@ pub(crate) use control::requests::{
     OpenedCapture, ReplicaSample,
 };
 pub(crate) use eviction::{ScanResult, ScanStep};
-pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::ReadPlan;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
 pub(crate) use handlers::scanned::ScanJob;

@@ -15,7 +15,6 @@ mod recent_keys;
 mod simulated;
 mod socket;
 mod wakeups;
-mod walk;
 
 use std::io;
 use std::net::SocketAddr;

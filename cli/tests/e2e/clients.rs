@@ -13,7 +13,9 @@ const REQUESTS: &str = "20000";
 fn load_test_redis_clients_against_the_router() -> anyhow::Result<()> {
     e2e::load_test(async {
         let mut cluster = LocalCluster::start(Options::shards(3)).await?;
-        every_client(&cluster.resp)?;
+        redis_crate(&cluster.resp)?;
+        redis_cli(&cluster.resp)?;
+        redis_benchmark(&cluster.resp)?;
         cluster.stop().await
     })
 }
@@ -22,15 +24,11 @@ fn load_test_redis_clients_against_the_router() -> anyhow::Result<()> {
 fn load_test_redis_clients_against_a_single_shard() -> anyhow::Result<()> {
     e2e::load_test(async {
         let mut cluster = LocalCluster::start(Options::shards(1)).await?;
-        every_client(&cluster.first_shard().await?)?;
+        let shard = cluster.first_shard().await?;
+        redis_crate(&shard)?;
+        redis_benchmark(&shard)?;
         cluster.stop().await
     })
-}
-
-fn every_client(address: &str) -> anyhow::Result<()> {
-    redis_crate(address)?;
-    redis_cli(address)?;
-    redis_benchmark(address)
 }
 
 fn redis_crate(address: &str) -> anyhow::Result<()> {

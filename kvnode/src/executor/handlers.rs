@@ -42,6 +42,8 @@ use transact::{Effects, Finished, Invocation, Prefetch};
 
 /// Capacity of the key buffer that is retained between commands.
 const MAX_RETAINED_KEYS: usize = 1_024;
+const ONLY_ROUTERS_LIST: &str =
+    "ERR a shard has only some of the keys; to list, count or flush them, connect to a router";
 const NO_COMMAND_IN: &str = "ERR RINGKV.IN takes a database, then a command on keys";
 
 impl Executor {
@@ -139,7 +141,7 @@ impl Executor {
                     execute_server_command(id, command, &info)
                 }
             }),
-            Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
+            Kind::Range => Err(ONLY_ROUTERS_LIST.into()),
             Kind::PubSub => self.run_pubsub(session, invocation.databases, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use commands::CommandError;
 use engine::Lease;
-use resp::commands::Id;
 use resp::redis::Reply;
 use ring::{Point, RingRange};
 use router_protocol::RangeRefusal;
@@ -33,8 +32,6 @@ pub(crate) enum CommandOutcome {
     Close(Reply),
     /// The command cannot run yet and must be retried. Nothing was applied.
     Hold(Hold),
-    /// A cluster-wide command, which the connection must run in chunks.
-    RunInChunks(Id),
     /// Reply once the view number differs from this one, or after a timeout. The tag identifies
     /// what the router already has.
     WatchView(u64, Tag),

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Shard};
-use commands::{Chunk, Session};
+use commands::Session;
 use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;

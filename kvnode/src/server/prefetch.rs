@@ -55,7 +55,7 @@ pub(super) fn start_after_miss(
 }
 
 /// Runs chunks on another thread, and leaves their results with the executor.
-pub(super) async fn scan(thread: &DataThread, job: ScanJob) {
+async fn scan(thread: &DataThread, job: ScanJob) {
     let scanned = thread.readers.run(|store| job.run(store)).await;
     thread.executor.borrow_mut().add_scanned(scanned.unwrap_or_default());
 }

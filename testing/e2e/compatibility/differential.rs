@@ -4,6 +4,7 @@
 use std::env;
 
 use anyhow::Context;
+use e2e::cluster::LocalCluster;
 use e2e::differential::{Plan, Workload, run};
 use e2e::redis_server::{Flavor, RedisServer};
 
@@ -51,7 +52,16 @@ impl Redis {
     }
 }
 
-async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
+async fn compare(router: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
+    compare_at(router, router, share, workload).await
+}
+
+async fn compare_at(
+    ours: &str,
+    router: &str,
+    share: usize,
+    workload: Workload,
+) -> anyhow::Result<()> {
     let flavor = match workload {
         Workload::FieldTtls | Workload::RedisAdditions => Flavor::Redis8,
         Workload::ValkeyAdditions => Flavor::Valkey,
@@ -61,7 +71,8 @@ async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result
     let commands =
         usize::try_from(number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)?)? / share;
     let (theirs, seed) = (redis.server.address.clone(), redis.seed);
-    let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed, workload }).await?;
+    let (ours, router) = (ours.to_owned(), router.to_owned());
+    let summary = run(&Plan { ours, router, theirs, commands, seed, workload }).await?;
     println!("    {}", summary.to_string().replace('\n', "\n    "));
     Ok(())
 }
@@ -95,7 +106,11 @@ fn random_commands_added_by_valkey() -> anyhow::Result<()> {
 
 #[test]
 fn random_commands_to_a_single_shard() -> anyhow::Result<()> {
-    Target::Shard.run(async |address| compare(address, 2, Workload::WithinSlots).await)
+    e2e::scenario(async {
+        let mut cluster = LocalCluster::start(Target::Shard.options()).await?;
+        compare_at(&cluster.first_shard().await?, &cluster.resp, 2, Workload::WithinSlots).await?;
+        cluster.stop().await
+    })
 }
 
 #[test]

@@ -10,8 +10,7 @@ use e2e::cluster::Options;
 use crate::expected::{Results, check};
 use crate::{Target, directory_or_skip};
 
-/// The units that also run directly against a shard.
-const SHARD_UNITS: [&str; 15] = [
+const UNITS: [&str; 28] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/hash",
@@ -27,9 +26,6 @@ const SHARD_UNITS: [&str; 15] = [
     "unit/quit",
     "unit/introspection",
     "unit/introspection-2",
-];
-/// The units that need a router, for transactions, blocking commands or subscriptions.
-const ROUTER_UNITS: [&str; 13] = [
     "unit/functions",
     "unit/multi",
     "unit/other",
@@ -79,18 +75,13 @@ const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 
 #[test]
 fn redis_tcl_through_the_router() -> anyhow::Result<()> {
-    run(Target::Sharded, &[&SHARD_UNITS[..], &ROUTER_UNITS].concat())
+    run(Target::Sharded, &UNITS)
 }
 
 #[test]
 fn redis_tcl_in_a_colocated_database() -> anyhow::Result<()> {
     // The tracking tests expect one message for the keys of a command, which takes one shard.
-    run(Target::Colocated, &[&SHARD_UNITS[..], &ROUTER_UNITS, &["unit/tracking"]].concat())
-}
-
-#[test]
-fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
-    run(Target::Shard, &SHARD_UNITS)
+    run(Target::Colocated, &[&UNITS[..], &["unit/tracking"]].concat())
 }
 
 fn run(target: Target, units: &[&str]) -> anyhow::Result<()> {
@@ -102,9 +93,7 @@ fn run(target: Target, units: &[&str]) -> anyhow::Result<()> {
 
 fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyhow::Result<()> {
     let directory = copy(sources)?;
-    if target != Target::Shard {
-        remove_hash_tags(directory.path(), units)?;
-    }
+    remove_hash_tags(directory.path(), units)?;
     let (host, port) = address.rsplit_once(':').context("no port")?;
     let skipped = SKIPPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut results = Results::new();

@@ -43,6 +43,8 @@ const REPLY_BYTES_SHOWN: usize = 300;
 pub struct Plan {
     /// Address of ringkv.
     pub ours: String,
+    /// Address of a router of that cluster, through which it is flushed.
+    pub router: String,
     /// Address of Redis.
     pub theirs: String,
     /// Minimum number of commands to compare.
@@ -58,7 +60,7 @@ pub struct Plan {
 pub enum Workload {
     /// Strings, small hashes, expiry, connections and malformed frames.
     General,
-    /// The same, without the commands across slots that only a router accepts.
+    /// The same, without the commands across slots or all keys, which only a router accepts.
     WithinSlots,
     /// Collections of all types, or only those of the named type, such as `list`.
     Collections(Option<String>),
@@ -191,10 +193,10 @@ struct Pair<'a> {
 impl<'a> Pair<'a> {
     /// Connects to both servers and flushes them.
     async fn connect(plan: &'a Plan) -> anyhow::Result<Self> {
-        let mut ours = Client::connect(&plan.ours).await.context("ringkv")?;
-        let mut theirs = Client::connect(&plan.theirs).await.context("redis-server")?;
-        for client in [&mut ours, &mut theirs] {
-            client.require("FLUSHALL", "OK").await?;
+        let ours = Client::connect(&plan.ours).await.context("ringkv")?;
+        let theirs = Client::connect(&plan.theirs).await.context("redis-server")?;
+        for address in [&plan.router, &plan.theirs] {
+            Client::connect(address).await?.require("FLUSHALL", "OK").await?;
         }
         Ok(Self { plan, ours, theirs, summary: Summary::default() })
     }

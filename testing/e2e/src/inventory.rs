@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use ring::{Point, RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{Count, CountRequest};
 
 use crate::cluster::LocalCluster;
 use crate::history::register_names;
-use crate::resp::Client;
+use crate::resp::{Client, Reply};
 use crate::status::Status;
 use crate::{http, wait};
 
@@ -96,7 +96,7 @@ pub async fn require_exact_placement(
 }
 
 /// Like [`require_exact_placement`], but without retrying. Checks each shard's record count for its
-/// whole disk, and then the keys that SCAN returns.
+/// whole disk, and then the keys that it lists.
 ///
 /// # Errors
 /// Reports a shard with missing or unexpected keys.
@@ -122,7 +122,7 @@ pub async fn require_placement_now(
             "{name} holds {keys} keys in {records} records, expected {}",
             expected.len()
         );
-        let found = scan(&addresses.resp).await.with_context(|| format!("SCAN of {name}"))?;
+        let found = list(&addresses.resp, &owners, name).await.with_context(|| name.clone())?;
         ensure!(
             found == *expected,
             "{name} has {} unexpected keys and lacks {}",
@@ -142,7 +142,29 @@ pub async fn count(http: &str) -> anyhow::Result<Count> {
     http::post(http, "/admin/v1/count", &request).await?.json()
 }
 
-/// Returns every key that SCAN finds at a RESP address.
+/// Lists the keys in the ranges of the shard `name`, with the requests that routers send.
+async fn list(
+    resp: &str,
+    owners: &RangeMap<String>,
+    name: &str,
+) -> anyhow::Result<BTreeSet<String>> {
+    let mut client = Client::connect(resp).await?;
+    let mut keys = BTreeSet::new();
+    for (range, _) in owners.iter().filter(|(_, owner)| *owner == name) {
+        let mut from = Some(range.start());
+        while let Some(start) = from {
+            let points = [start, range.last()].map(Point::to_be_bytes).concat();
+            let reply = client.call(&[b"RINGKV.LIST", &points, b"1000", b"1000"]).await?;
+            let [next, found, ..] = reply.items() else { bail!("RINGKV.LIST: {reply:?}") };
+            keys.extend(found.items().iter().map(Reply::text));
+            from = next.bytes().map(|_| next.text().parse()).transpose()?;
+            ensure!(from != Some(start), "RINGKV.LIST makes no progress at {start}");
+        }
+    }
+    Ok(keys)
+}
+
+/// Returns every key that SCAN finds at a router.
 ///
 /// # Errors
 /// Fails on a connection error or if the scan does not terminate.

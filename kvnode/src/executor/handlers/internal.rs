@@ -8,8 +8,9 @@ use router_protocol::{feed, next_reply, parse_range};
 use shard_api::view::{parse_watch, parse_watch_tag};
 
 use super::immediate_reply;
+use super::range::ChunkResult;
 use super::transact::Invocation;
-use crate::executor::{ChunkResult, CommandOutcome, Executor, NotRun};
+use crate::executor::{CommandOutcome, Executor, NotRun};
 
 impl Executor {
     pub(super) fn run_internal(

@@ -24,8 +24,6 @@ pub(super) const SEEK_RECORDS: usize = 16;
 pub(crate) struct ChunkResult {
     /// Where to continue, or `None` if the requested range is finished.
     pub(crate) next: Option<Point>,
-    /// Whether `next` lies inside the served range. If so, the lower 64 bits of `next` are zero.
-    pub(crate) is_partial: bool,
     /// How many live keys were counted, found or removed. A flush in one step counts none.
     pub(crate) n_keys: u64,
     /// The work that was done, as a number of examined records.
@@ -42,16 +40,6 @@ pub(crate) struct ChunkResult {
 
 impl Executor {
     /// Runs the part of a chunk that lies in the served range containing its start.
-    pub(crate) fn run_chunk(
-        &mut self,
-        session: &mut Session,
-        chunk: &Chunk,
-    ) -> Result<ChunkResult, CommandOutcome> {
-        let database = session.client.database();
-        self.try_chunk(session, database, chunk)
-            .map_err(|reason| self.resolve_not_run(session, reason))
-    }
-
     pub(super) fn try_chunk(
         &mut self,
         session: &Session,
@@ -93,8 +81,9 @@ impl Executor {
             None => ChunkResult::default(),
         };
         if done.next.is_some() {
-            done.is_partial = true;
-        } else if chunk.range.last() > last {
+            return Ok(done);
+        }
+        if chunk.range.last() > last {
             done.next = last.next();
         } else if let ChunkKind::Flush { more, .. } = &chunk.kind {
             done.next = more.iter().next().map(|range| range.start());

@@ -139,24 +139,9 @@ impl Executor {
     pub(crate) fn plan_listing(&mut self, database: u8, command: &Command) -> Option<ScanJob> {
         lookup(command.name()).filter(|spec| spec.id == Id::RingkvList)?;
         let (request, kind) = parse_list(command).ok()?;
-        Some(self.plan(database, request, kind))
-    }
-
-    /// Returns the job for one chunk, if another thread should run it first.
-    pub(crate) fn plan_chunk(&mut self, database: u8, chunk: &Chunk) -> Option<ScanJob> {
-        let request = ListRequest {
-            ranges: vec![chunk.range],
-            max_examined: chunk.limit,
-            max_found: usize::MAX,
-        };
-        let is_wanted = self.scans_elsewhere() && !matches!(chunk.kind, ChunkKind::Flush { .. });
-        is_wanted.then(|| self.plan(database, request, chunk.kind.clone()))
-    }
-
-    fn plan(&mut self, database: u8, request: ListRequest, kind: ChunkKind) -> ScanJob {
         let hash = self.range_table.key_hash(database);
         let slot = self.range_table.slot_of(Scope::Database(database));
-        ScanJob { request, kind, hash, slot, now_ms: self.now_ms() }
+        Some(ScanJob { request, kind, hash, slot, now_ms: self.now_ms() })
     }
 
     /// Keeps the results of a job for its command, which should run next.

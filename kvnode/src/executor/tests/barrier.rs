@@ -42,9 +42,7 @@ fn every_kind_of_write_is_held_until_the_release() {
             ServerInfo::default
         )));
     }
-    let kind = commands::ChunkKind::Flush { all_databases: true, more: RangeSet::default() };
-    let flush = Chunk { range: RingRange::FULL, limit: 10, kind };
-    assert!(is_held(fixture.executor.run_chunk(&mut fixture.client, &flush).unwrap_err()));
+    assert!(is_held(fixture.run(&format!("RINGKV.FLUSH {} {} 10 ALL", Point::MIN, Point::MAX))));
     assert_eq!(fixture.executor.data.writer.last_batch(), batch);
     assert_eq!(fixture.release(), Ok(RangeSet::full()));
     assert_eq!(fixture.reply("GET k"), Reply::Bulk("before".into()));

@@ -1,11 +1,23 @@
 //! Tests of running the chunks of SCAN, KEYS and DBSIZE on another thread.
 
-use commands::{Chunk, ChunkKind};
-use router_protocol::listing::ListRequest;
+use router_protocol::listing::{ListReply, ListRequest};
 
 use super::*;
 
-const COUNT: Chunk = Chunk { range: RingRange::FULL, limit: 100, kind: ChunkKind::Count };
+impl Fixture {
+    /// Runs a request on the data thread. An error is the outcome that is not a reply.
+    pub(super) fn list(&mut self, request: &ListRequest) -> Result<ListReply, CommandOutcome> {
+        let (command, prefetch) = (request.command(&[]), Prefetch::AfterMiss);
+        match self.executor.execute(&mut self.client, &command, prefetch, ServerInfo::default) {
+            CommandOutcome::Reply(reply, _) => {
+                let mut frame = bytes::BytesMut::new();
+                reply.encode(&mut frame, resp::Protocol::Resp2);
+                Ok(ListReply::parse(resp::Value::parse(&frame.freeze()).unwrap()).unwrap())
+            }
+            other => Err(other),
+        }
+    }
+}
 
 fn large_shard() -> Fixture {
     let mut shard = Fixture::new();
@@ -18,14 +30,15 @@ fn large_shard() -> Fixture {
 }
 
 /// Counts the keys after `meanwhile`. Also returns whether the other thread's result was used.
-fn count_after(meanwhile: impl FnOnce(&mut Fixture)) -> (u64, bool) {
+fn count_after(meanwhile: impl FnOnce(&mut Fixture)) -> (usize, bool) {
     let mut shard = large_shard();
-    let job = shard.executor.plan_chunk(0, &COUNT).unwrap();
+    let count = ListRequest { ranges: vec![RingRange::FULL], max_examined: 100, max_found: 0 };
+    let job = shard.executor.plan_listing(0, &count.command(&[])).unwrap();
     shard.executor.add_scanned(job.run(&shard.store));
     meanwhile(&mut shard);
     let n_scans = shard.engine.faults().n_scans;
-    let done = shard.executor.run_chunk(&mut shard.client, &COUNT).unwrap();
-    (done.n_keys, shard.engine.faults().n_scans == n_scans)
+    let done = shard.list(&count).unwrap();
+    (done.n_examined, shard.engine.faults().n_scans == n_scans)
 }
 
 #[test]
@@ -40,8 +53,7 @@ fn the_result_of_another_thread_is_used_only_while_it_is_current() {
     };
     assert_eq!(count_after(commit), (2, false));
     let flush = |shard: &mut Fixture| {
-        let kind = ChunkKind::Flush { all_databases: true, more: RangeSet::default() };
-        shard.executor.run_chunk(&mut shard.client, &Chunk { kind, ..COUNT }).unwrap();
+        shard.call(&format!("RINGKV.FLUSH {} {} 100 ALL", Point::MIN, Point::MAX));
     };
     assert_eq!(count_after(flush), (0, false));
 }

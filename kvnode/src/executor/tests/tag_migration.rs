@@ -66,7 +66,6 @@ fn migrated_keys_are_served_before_and_after_the_move() {
     assert_eq!(fixture.call(&format!("PEXPIRETIME {key}")), "99999999999999");
     fixture.call("SELECT 3");
     assert_eq!(fixture.call(&format!("HGET {key} field")), "\"7\"");
-    assert!(matches!(fixture.run("FLUSHALL"), CommandOutcome::RunInChunks(_)));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use resp::commands::Id;
 use resp::redis::{ErrorKind, Reply};
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
 use router_protocol::{Version, exec};
@@ -14,7 +13,6 @@ use tokio::time::Instant;
 use super::super::held::{Held, is_cancelled_by_drain};
 use super::super::lookahead::{Lookahead, Queued};
 use super::super::prefetch::{self, PrefetchTask};
-use super::super::walk::walk;
 use super::{Connection, Turn, limits};
 use crate::executor::{CommandOutcome, Hold, Prefetch};
 
@@ -211,15 +209,6 @@ impl Connection {
                     Instant::now() + self.thread.config.hold_wait
                 });
                 self.held = Some(Held { command, hold, deadline, prefetch_task: None, prefetch });
-            }
-            CommandOutcome::RunInChunks(id) => {
-                let thread = Rc::clone(&self.thread);
-                let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
-                if matches!(id, Id::FlushAll | Id::FlushDb) && reply == Reply::Ok {
-                    self.push_reply_when_durable(reply, batch);
-                } else {
-                    self.push_reply(reply, batch);
-                }
             }
             CommandOutcome::WatchView(number, known) => self.reply_with_view(number, known).await,
             CommandOutcome::OpenFeed(id) => self.feed = Some(id),

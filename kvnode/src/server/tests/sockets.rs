@@ -1,9 +1,8 @@
 use std::time::Duration;
 
-use resp::Value;
 use store::{Durability, StoreConfig};
 
-use super::{config, frozen, serving, skip_time, with_server, without};
+use super::{config, frozen, serving, with_server, without};
 use crate::config::Config;
 
 #[test]
@@ -19,7 +18,7 @@ fn pipelines_are_answered_in_order() {
             }
             client.send(&lines).await;
             client.expect_replies(&replies).await;
-            client.check(&[("DBSIZE", ":2001")]).await;
+            client.check(&[("GET n", "$2000")]).await;
         });
     }
 }
@@ -87,72 +86,21 @@ fn a_held_command_times_out() {
     with_server(config, async |server| {
         let mut client = server.connect().await;
         server.publish(frozen("k")).await;
-        for line in ["SET k v", "DBSIZE", "FLUSHALL"] {
-            client.check(&[(line, "-TRYAGAIN")]).await;
-        }
+        client.check(&[("SET k v", "-TRYAGAIN")]).await;
         server.publish(serving()).await;
         client.check(&[("GET k", "$nil")]).await;
     });
 }
 
 #[test]
-fn a_long_flush_can_still_wait_for_a_handoff_or_snapshot() {
-    let hold_wait = testkit::TIMEOUT / 2;
-    with_server(Config { hold_wait, ..config() }, async |server| {
-        // Each range takes one chunk, so the flush yields many times before it is held.
-        let mut range_table = frozen("k");
-        for n in 0..40 {
-            let range = ring::RingRange::new(ring::Point(2 * n), ring::Point(2 * n));
-            range_table
-                .ranges
-                .insert(range.expect("a range"), shard_api::RangeClaim { epoch: 2, frozen: false });
-        }
-        server.publish(range_table).await;
-        let mut client = server.connect().await;
-        client.send(&["FLUSHALL"]).await;
-        server.wait_for_commands(1).await;
-        skip_time(hold_wait).await;
-        client.expect_silence(20).await;
-        server.publish(serving()).await;
-        client.expect_replies(&["+OK"]).await;
-    });
-}
-
-#[test]
-fn commands_over_all_keys() {
+fn commands_over_all_keys_are_left_to_the_routers() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
-        client.check(&[("RANDOMKEY", "$nil")]).await;
-        client.send(&(0..1_500).map(|n| format!("SET k{n} v")).collect::<Vec<_>>()).await;
-        client.expect_replies(&["+OK"; 1_500]).await;
-        // Split the ring into many ranges, some of them empty.
-        let mut range_table = serving();
-        for n in 0..40_u128 {
-            let range = ring::RingRange::new(ring::Point(n << 100), ring::Point((n << 100) | 7));
-            let state = shard_api::RangeClaim { epoch: 2, frozen: false };
-            range_table.ranges.insert(range.expect("a range"), state);
+        client.check(&[("SET k v", "+OK")]).await;
+        for line in ["KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY", "FLUSHDB", "FLUSHALL"] {
+            client.check(&[(line, "~connect to a router")]).await;
         }
-        server.publish(range_table).await;
-        client.check(&[("DBSIZE", ":1500"), ("RANDOMKEY", "~$k")]).await;
-        let found = client.call("KEYS k1??").await;
-        assert_eq!(found.as_slice().expect("keys").len(), 100);
-        let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
-        loop {
-            let reply = client.call(&format!("SCAN {cursor} COUNT 100 MATCH k*")).await;
-            let Some([Value::Bulk(Some(next)), Value::Array(Some(some))]) = reply.as_slice() else {
-                panic!("{reply:?}")
-            };
-            keys.extend(some.iter().map(|key| format!("{key:?}")));
-            cursor = String::from_utf8(next.to_vec()).expect("text");
-            if cursor == "0" {
-                break;
-            }
-        }
-        assert_eq!(keys.len(), 1_500);
-        keys.sort_unstable();
-        keys.dedup();
-        assert_eq!(keys.len(), 1_500);
-        client.check(&[("FLUSHALL", "+OK"), ("DBSIZE", ":0")]).await;
+        client.check(&[("GET k", "$v")]).await;
     });
 }
 

@@ -1,13 +1,18 @@
 //! Tests of flushes in ranges that move between real shards.
 
-use resp::Value;
 use store::Durability;
 use testkit::until;
 
 use crate::tests::cluster::Cluster;
 
-fn call(cluster: &Cluster, shard: &str, words: &[&str]) -> Value {
-    cluster.client().execute_on(shard, words).unwrap().unwrap()
+/// Flushes the ranges that the shard owns, as a router does.
+fn flush(cluster: &Cluster, shard: &str) {
+    for range in cluster.state(shard).owned.ranges().iter() {
+        let [start, last] = [range.start(), range.last()].map(|point| point.to_string());
+        let reply = cluster.client().execute_on(shard, &["RINGKV.FLUSH", &start, &last, "1000"]);
+        let reply = reply.unwrap().unwrap();
+        assert!(reply.as_slice().is_some_and(|it| it[0].is_null()), "{reply:?}");
+    }
 }
 
 #[test]
@@ -23,7 +28,7 @@ fn keys_that_the_target_has_received_stay_flushed_through_crashes() {
     cluster.start_handoff("a", "b", &ranges);
     cluster.wait_for("b", |state| state.handoffs.iter().any(|it| it.keys_moved > 0));
     for shard in ["a", "b"] {
-        assert_eq!(call(&cluster, shard, &["FLUSHALL"]), Value::Simple("OK".into()));
+        flush(&cluster, shard);
     }
     until("the source has deleted its keys", || cluster.count("a", &ranges).records == 0);
     keys.step_by(3).for_each(|key| client.set(&key, "new"));
@@ -33,7 +38,7 @@ fn keys_that_the_target_has_received_stay_flushed_through_crashes() {
     cluster.wait_for_handoffs();
     cluster.restart("b");
     cluster.wait_for("b", |state| state.admitted);
-    assert_eq!(call(&cluster, "b", &["DBSIZE"]), Value::Integer(20));
+    assert_eq!(cluster.count("b", &ranges).keys, 20);
 
     // The flush may still be pending on both shards when the ranges return.
     cluster.start_handoff("b", "a", &ranges);
@@ -48,9 +53,9 @@ fn a_flush_on_the_target_does_not_hide_older_keys_that_arrive_later() {
     (0..40).for_each(|n| client.set(&format!("key-{n}"), "v"));
     let ranges = cluster.state("a").owned.ranges();
     let n_keys = cluster.count("a", &ranges).keys;
-    assert_eq!(call(&cluster, "b", &["FLUSHDB"]), Value::Simple("OK".into()));
+    flush(&cluster, "b");
     cluster.start_handoff("a", "b", &ranges);
     cluster.wait_for_handoffs();
-    assert_eq!(call(&cluster, "b", &["DBSIZE"]), Value::Integer(n_keys.cast_signed()));
+    assert_eq!(cluster.count("b", &ranges).keys, n_keys);
     cluster.wait_until_clean(n_keys);
 }

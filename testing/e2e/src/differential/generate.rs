@@ -186,9 +186,9 @@ impl Steps {
     pub(super) fn step(&mut self) -> Step {
         match self.random.below(200) {
             0..2 => self.expiring(),
-            2..5 => Step::Scan(self.scan()),
+            2..5 if self.spans_slots => Step::Scan(self.scan()),
             5..12 => Step::Raw(self.raw()),
-            12 if self.random.once_in(10) => {
+            12 if self.spans_slots && self.random.once_in(10) => {
                 let mode = *self.random.one_of(&["", "ASYNC", "SYNC"]);
                 let name = *self.random.one_of(&["FLUSHALL", "FLUSHDB"]);
                 let mut args = vec![self.random.cased(name)];
@@ -320,7 +320,8 @@ impl Steps {
             after.push(request(&format!("SET {key} 6 XX")));
             keys.push(key);
         }
-        after.extend([request(&format!("DEL {}", keys.join(" "))), request("DBSIZE")]);
+        after.push(request(&format!("DEL {}", keys.join(" "))));
+        after.extend(self.spans_slots.then(|| request("DBSIZE")));
         Step::Expiring { before, wait: EXPIRING_WAIT, after }
     }
 
@@ -412,6 +413,7 @@ fn needs_router(args: &[Vec<u8>]) -> bool {
     let is_untagged = |key: &Vec<u8>| !key.starts_with(b"{t}");
     match name.as_slice() {
         b"RENAME" | b"RENAMENX" | b"COPY" => args.iter().skip(1).take(2).any(is_untagged),
+        b"KEYS" | b"SCAN" | b"DBSIZE" | b"RANDOMKEY" | b"FLUSHDB" | b"FLUSHALL" => true,
         b"BITOP" => args.iter().skip(2).any(is_untagged),
         b"MSETNX" => args.iter().skip(1).step_by(2).any(is_untagged),
         _ => false,

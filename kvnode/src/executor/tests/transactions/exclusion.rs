@@ -1,7 +1,8 @@
 //! Pure. Tests that nothing else touches a key that has a lock or an intent.
 
-use commands::{ChunkKind, Value};
+use commands::Value;
 use ring::DatabaseSet;
+use router_protocol::listing::ListRequest;
 use store::{OWNER_EXPIRY_MS, OWNER_PAGE};
 
 use super::*;
@@ -129,16 +130,14 @@ fn a_listing_stops_before_an_intent_and_counts_no_hidden_records() {
     shard.store_decision(1, "a");
     shard.store_intent(2, vec![put("b", "new")]);
     let count_from = |shard: &mut Fixture, start| {
-        let range = RingRange::new(start, Point::MAX).unwrap();
-        shard
-            .executor
-            .run_chunk(&mut shard.client, &Chunk { range, limit: 9, kind: ChunkKind::Count })
+        let ranges = vec![RingRange::new(start, Point::MAX).unwrap()];
+        shard.list(&ListRequest { ranges, max_examined: 9, max_found: 0 })
     };
     let first = count_from(&mut shard, Point::MIN).unwrap();
     assert!(matches!(count_from(&mut shard, first.next.unwrap()), Err(CommandOutcome::Hold(_))));
     shard.step(2, &finish("b"));
     let rest = count_from(&mut shard, first.next.unwrap()).unwrap();
-    assert_eq!((first.n_keys + rest.n_keys, rest.next), (2, None));
+    assert_eq!((first.n_examined + rest.n_examined, rest.next), (2, None));
     shard.sync();
     assert_eq!(shard.store.count_chunk(&RangeSet::full(), 0, 9).unwrap().count.keys, 2);
 }
