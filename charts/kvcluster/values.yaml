@@ -183,24 +183,10 @@ router:
   # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
   # the router's memory limit, up to 1 GiB.
   maxClientsBytes: null
-  # Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards. That
-  # is faster and suits caches, but is not atomic. Defaults to false.
-  splitMultiKey: null
-  # With strict, the default, a connection's commands take effect in the order sent, also across
-  # shards. With per-key, which is faster, that holds only for commands on the same key.
-  pipelineOrder: null
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
   discovery: null
-  # Lets users who are confined to databases share pub/sub channels only with those who have the
-  # same databases. Unless this is false, they cannot log in before cluster version 0.5. Defaults to
-  # true.
-  privateChannels: null
-  # Execution time from which a command enters the slow log, in microseconds. 0 logs every command,
-  # and -1 none. Defaults to 10000.
-  slowlogLogSlowerThan: null
-  # Exports figures for each user on /metrics, which shows their names without a login. Defaults to
-  # false.
-  metricsUserNames: null
+  # Every other field of spec.router can be set here too, such as `pipelineOrder: per-key`. See
+  # docs/reference/kvcluster.md, or run `kubectl explain kvcluster.spec.router`.
   service:
     type: ClusterIP
     labels: {}

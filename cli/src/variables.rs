@@ -284,6 +284,19 @@ mod tests {
     }
 
     #[test]
+    fn every_router_option_has_a_variable_in_both_commands() {
+        let options = <server::RouterOptions as clap::Args>::augment_args(Command::default());
+        for option in options.get_arguments() {
+            let (long, help) = (option.get_long().unwrap(), option.get_help().unwrap().to_string());
+            let (_, default) = help.trim_end_matches(']').split_once("[default: ").unwrap();
+            for line in ["local", "router --coordinator c"] {
+                let applied = apply(&format!("{long}={default}"), line).unwrap();
+                assert!(applied.contains(&format!("--{long}={default}")), "{applied}");
+            }
+        }
+    }
+
+    #[test]
     fn a_variable_sets_its_option() {
         for (variables, line, expected) in [
             ("PASSWORD_FILE=p", "local", "local --password-file=p"),

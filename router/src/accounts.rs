@@ -46,7 +46,7 @@ impl Accounts {
         Self {
             password: config.access.password.clone(),
             file: config.users.clone(),
-            has_private_channels: config.private_channels,
+            has_private_channels: config.options.private_channels,
         }
     }
 

@@ -30,7 +30,7 @@ use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
 use crate::state::RouterState;
-use crate::{Config, Source, ThreadUse};
+use crate::{Config, OptionValues, Source, ThreadUse};
 
 /// Capacity of each data thread's queue of HTTP requests.
 const MAX_REQUESTS: usize = 1_024;
@@ -257,7 +257,8 @@ pub fn run_on_pool(
     stopped: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     anyhow::ensure!(config.threads == threads.num_threads(), "the thread pool has the wrong size");
-    let config = Config { thread_use: ThreadUse::All, ..config };
+    let options = OptionValues { thread_use: ThreadUse::All, ..config.options };
+    let config = Config { options, ..config };
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let router =
         Router::start_with(config, |number, data| Ok(start_worker_on(threads, number, data)))?;

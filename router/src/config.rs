@@ -3,15 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use clap::ValueEnum;
 use net::Tls;
 use resp::redis::{Announcement, DiscoveryConfig};
-use serde::{Deserialize, Serialize};
-use shard_api::quota::DatabaseLimits;
+use router_options::OptionValues;
 use shard_api::{UsersFile, value_limit};
 
 use crate::Access;
-use crate::user_limits::UserLimits;
 
 const MIB: usize = 1024 * 1024;
 /// How many values of the largest size the memory budget should hold.
@@ -54,32 +51,6 @@ impl From<crd::api::ClusterName> for Source {
     }
 }
 
-/// In what order the pipelined commands of a connection take effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PipelineOrder {
-    /// Commands on the same key keep their order. Those for different shards run in parallel.
-    PerKey,
-    /// All commands keep their order, and none runs behind one that was lost. Those for different
-    /// slots share transactions.
-    #[default]
-    Strict,
-}
-
-/// How many of its threads a router uses for its RESP clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ThreadUse {
-    /// As many as the load needs, because fewer threads send larger batches.
-    #[default]
-    Adaptive,
-    /// All of them. A client stays with the thread that accepted it.
-    All,
-    /// A number that changes several times per second, so that tests keep clients moving.
-    #[value(hide = true)]
-    Cycle,
-}
-
 /// The configuration of one router process.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -99,15 +70,10 @@ pub struct Config {
     pub discovery: DiscoveryConfig,
     /// Number of data threads. Each has its own listener and its own connection to every shard.
     pub threads: usize,
-    /// How many of them serve RESP clients.
-    pub thread_use: ThreadUse,
+    /// The options that `ringkv router`, `ringkv local` and Kubernetes share.
+    pub options: OptionValues,
     /// Maximum number of RESP clients over all threads. Excess clients get an error and are closed.
     pub clients_max: usize,
-    /// Maximum number of those for each user. It has no effect before cluster version 0.5.
-    pub user_clients_max: UserLimits,
-    /// Maximum size of each database in the whole cluster, which the router passes on to the
-    /// shards. It has no effect before cluster version 0.5.
-    pub database_bytes_max: DatabaseLimits,
     /// Number of pending commands at which the router stops reading from a client.
     pub pipeline_commands_max: usize,
     /// Bytes of pending commands at which reading from a client stops. One command always fits.
@@ -132,19 +98,6 @@ pub struct Config {
     pub adapts_value_limit: bool,
     /// The CPU time after which a script or transaction across shards is aborted.
     pub script_time_max: Duration,
-    /// Whether commands such as MGET, MSET, DEL and EXISTS are split among the shards, which is
-    /// faster than a transaction but not atomic. So is a simple MULTI that is too large for one.
-    pub split_multi_key: bool,
-    /// The order of pipelined commands.
-    pub pipeline_order: PipelineOrder,
-    /// Whether confined users share channels only with the users that have the same databases. If
-    /// so, they cannot log in before cluster version 0.5.
-    pub private_channels: bool,
-    /// The execution time from which a command enters the slow log, in microseconds. A negative
-    /// value turns the log off.
-    pub slow_threshold_micros: i64,
-    /// Whether `/metrics`, which needs no login, has figures for each user.
-    pub exports_user_names: bool,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
@@ -177,10 +130,8 @@ impl Config {
             users: None,
             client_tls: Tls::default(),
             threads: std::thread::available_parallelism().map_or(1, usize::from),
-            thread_use: ThreadUse::default(),
+            options: OptionValues::default(),
             clients_max: 10_000,
-            user_clients_max: UserLimits::default(),
-            database_bytes_max: DatabaseLimits::default(),
             pipeline_commands_max: 4_096,
             pipeline_bytes_max: 32 * MIB,
             output_bytes_pause: 4 * MIB,
@@ -192,11 +143,6 @@ impl Config {
             value_bytes_max: value_limit::MIN_BYTES,
             adapts_value_limit: false,
             script_time_max: scripting::DEFAULT_TIME_LIMIT,
-            split_multi_key: false,
-            pipeline_order: PipelineOrder::default(),
-            private_channels: true,
-            slow_threshold_micros: resp::redis::DEFAULT_SLOW_THRESHOLD_MICROS,
-            exports_user_names: false,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

@@ -27,7 +27,6 @@ mod shard_connection;
 pub mod simulated;
 mod state;
 mod user_clients;
-mod user_limits;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::*;
@@ -41,5 +40,5 @@ pub use http::users::UserStatus;
 pub use metrics::WritePause;
 pub use metrics::transactions::TransactionActivity;
 pub use metrics::users::UserLoad;
+pub use router_options::{OptionValues, PipelineOrder, ThreadUse, UserLimits};
 pub use shard_api::Access;
-pub use user_limits::{InvalidUserLimits, UserLimits};

@@ -3,7 +3,7 @@
 use tokio::task::spawn_local;
 
 use crate::app::{Components, assemble};
-use crate::{Config, ThreadUse};
+use crate::{Config, OptionValues, ThreadUse};
 
 /// Runs a router until dropped, which simulates a crash. Must be called inside a `LocalSet`.
 ///
@@ -11,7 +11,8 @@ use crate::{Config, ThreadUse};
 /// Fails if the router cannot start or its control task fails.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     // A health check reads the memory usage of the real process, and a worker's load is real too.
-    let config = Config { health_interval: None, thread_use: ThreadUse::Cycle, ..config };
+    let options = OptionValues { thread_use: ThreadUse::Cycle, ..config.options };
+    let config = Config { health_interval: None, options, ..config };
     let Components { drain, data, control, .. } = assemble(config)?;
     for data in data {
         spawn_local(data.serve());

@@ -56,7 +56,7 @@ impl RouterState {
             budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
             peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
             mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
-            active_workers: ActiveWorkers::new(config.thread_use, config.threads),
+            active_workers: ActiveWorkers::new(config.options.thread_use, config.threads),
             write_history: WriteHistory::default(),
             blocked_clients: BlockedClients::default(),
             user_clients: UserClients::default(),
@@ -66,7 +66,7 @@ impl RouterState {
             documents: Documents::default(),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
-            slow_threshold_micros: config.slow_threshold_micros.into(),
+            slow_threshold_micros: config.options.slowlog_log_slower_than.into(),
         })
     }
 

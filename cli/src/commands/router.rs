@@ -121,6 +121,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         drain_delay: Duration::from_millis(args.drain_delay_ms),
         threads: args.threads.map_or(defaults.threads, usize::from),
         discovery: args.discovery.or(defaults.discovery),
+        options: args.router.into(),
         instance: args.instance,
         clients_max: args.max_clients,
         clients_bytes_max: max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
@@ -133,7 +134,6 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         let addresses = [("--resp", args.resp.ip()), ("--http", args.http.ip())];
         exposure::check(addresses, || config.client_tls.rely_on_certificates())?;
     }
-    let config = args.router.apply(config);
     Ok(if max_value_bytes.is_some() { config } else { config.with_adaptive_value_limit() })
 }
 

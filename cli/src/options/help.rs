@@ -2,13 +2,16 @@
 
 use clap::{Arg, Command};
 
-/// Puts an option under its heading. Headings appear in the order of their first options.
+/// Puts an option under its heading, unless it has declared one. Headings appear in the order of
+/// their first options.
 ///
 /// clap's `next_help_heading` does not fit, because a flattened struct spans several topics, and
 /// its heading would also apply to the fields that follow it.
 pub(crate) fn under_heading(option: Arg) -> Arg {
-    let heading = option.get_long().and_then(heading_of);
-    option.help_heading(heading)
+    match option.get_long().and_then(heading_of) {
+        Some(heading) => option.help_heading(heading),
+        None => option,
+    }
 }
 
 fn heading_of(long: &str) -> Option<&'static str> {
@@ -18,7 +21,7 @@ fn heading_of(long: &str) -> Option<&'static str> {
         "resp-port" | "http-port" | "bind" | "resp" | "http" | "peer" => "Network",
         "announce" | "sentinel-names" | "discovery" => "Redis Cluster and Sentinel clients",
         "tls-dir" | "no-tls" | "internal-tls-dir" | "password-file" | "no-password"
-        | "users-file" | "no-users" | "token-file" | "private-channels" => "Security",
+        | "users-file" | "no-users" | "token-file" => "Security",
         "durability" | "cache-bytes" | "disk-reserve-bytes" | "eviction" | "eviction-bytes" => {
             "Storage and eviction"
         }
@@ -32,12 +35,11 @@ fn heading_of(long: &str) -> Option<&'static str> {
         "replace-after" | "leases" | "no-leases" | "lease-ms" | "copy" | "host" | "group" => {
             "Replication"
         }
-        "separate-processes" | "router-threads" | "threads" | "thread-use" | "drain-delay-ms"
+        "separate-processes" | "router-threads" | "threads" | "drain-delay-ms"
         | "exit-with-stdin" => "Processes",
-        "max-clients" | "max-user-clients" | "max-clients-bytes" | "max-value-bytes"
-        | "max-database-bytes" | "max-script-ms" | "memory-bytes" | "shard-timeout-ms" => "Limits",
-        "split-multi-key" | "pipeline-order" => "Atomicity and ordering",
-        "log-format" | "slowlog-log-slower-than" | "metrics" | "metrics-user-names" => "Monitoring",
+        "max-clients" | "max-clients-bytes" | "max-value-bytes" | "max-script-ms"
+        | "memory-bytes" | "shard-timeout-ms" => "Limits",
+        "log-format" | "metrics" => "Monitoring",
         _ => return None,
     })
 }

@@ -1,15 +1,14 @@
 //! Pure. The options of `ringkv router` and `ringkv node` that `ringkv local` takes too.
 //!
-//! An option needs only a field here and a heading in `help`. `ringkv local` saves it and passes it
-//! on, and it has an environment variable unless `variables` lists an exception. `None` selects the
-//! default. The groups are destructured without `..`, so that no field can stay unapplied.
+//! Those that only routers have are declared in `router_options`. Any other needs a field here and
+//! a heading in `help`. `ringkv local` saves it and passes it on, and it has an environment variable
+//! unless `variables` lists an exception. `None` selects the default. The groups are destructured
+//! without `..`, so that no field can stay unapplied.
 
-use clap::builder::BoolishValueParser;
 use clap::{Arg, Args};
 use kvnode::LeaseDuration;
-use router::{PipelineOrder, ThreadUse, UserLimits};
+pub(crate) use router_options::RouterOptions;
 use serde::{Deserialize, Serialize};
-use shard_api::quota::DatabaseLimits;
 
 use super::group::OptionGroup;
 use super::number::Unit;
@@ -34,60 +33,6 @@ pub(crate) struct SharedOptions {
     #[arg(value_parser = Unit::Milliseconds.within::<u64>(kvnode::Config::SCRIPT_MS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_script_ms: Option<u64>,
-}
-
-/// The options of routers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
-pub(crate) struct RouterOptions {
-    /// Split MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards,
-    /// which is faster but not atomic [default: false]
-    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = BoolishValueParser::new())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    split_multi_key: Option<bool>,
-    /// Which pipelined commands take effect in the order sent: strict (all) or per-key (those on
-    /// the same key, which is faster) [default: strict]
-    #[arg(long, value_name = "ORDER", value_enum, hide_possible_values = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pipeline_order: Option<PipelineOrder>,
-    /// Let users who are confined to databases share pub/sub channels only with those who have the
-    /// same databases; unless this is false, they cannot log in before cluster version 0.5
-    /// [default: true]
-    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = BoolishValueParser::new())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    private_channels: Option<bool>,
-    /// Execution time from which a command enters the slow log; 0 logs every command, and a
-    /// negative number none [default: 10000]
-    #[arg(long, value_name = "MICROSECONDS", allow_negative_numbers = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slowlog_log_slower_than: Option<i64>,
-    /// Export figures for each user on /metrics, which shows their names without a login
-    /// [default: false]
-    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = BoolishValueParser::new())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metrics_user_names: Option<bool>,
-    /// Maximum number of connections of one user to each router: N for every user who is not an
-    /// admin, NAME=N for one user, or a list such as 100,shop=500; needs cluster version 0.5
-    /// [default: 0, no limit]
-    #[arg(long, value_name = "LIMITS")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_user_clients: Option<UserLimits>,
-    /// Maximum size of database N in the whole cluster, at which it evicts keys if it has a policy,
-    /// and otherwise refuses to grow; takes a list such as 1=10GiB,2=500MiB; needs cluster version
-    /// 0.5 [default: none]
-    #[arg(long, value_name = "N=BYTES")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    max_database_bytes: Option<DatabaseLimits>,
-    /// Which threads of a router serve clients: adaptive (as many as the load needs) or all, as in
-    /// a router that shares its process with shards [default: adaptive]
-    #[arg(long, value_name = "MODE", value_enum, hide_possible_values = true)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    thread_use: Option<ThreadUse>,
 }
 
 /// The options of shards and their hosts.
@@ -121,35 +66,7 @@ impl OptionGroup for SharedOptions {}
 impl OptionGroup for RouterOptions {}
 impl OptionGroup for HostOptions {}
 
-impl RouterOptions {
-    /// Overrides `defaults` with the options that are set.
-    pub(crate) fn apply(self, defaults: router::Config) -> router::Config {
-        let Self {
-            split_multi_key,
-            pipeline_order,
-            private_channels,
-            slowlog_log_slower_than,
-            metrics_user_names,
-            max_user_clients,
-            max_database_bytes,
-            thread_use,
-        } = self;
-        router::Config {
-            split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
-            pipeline_order: pipeline_order.unwrap_or(defaults.pipeline_order),
-            private_channels: private_channels.unwrap_or(defaults.private_channels),
-            slow_threshold_micros: slowlog_log_slower_than
-                .unwrap_or(defaults.slow_threshold_micros),
-            exports_user_names: metrics_user_names.unwrap_or(defaults.exports_user_names),
-            user_clients_max: max_user_clients.unwrap_or(defaults.user_clients_max),
-            database_bytes_max: max_database_bytes.unwrap_or(defaults.database_bytes_max),
-            thread_use: thread_use.unwrap_or(defaults.thread_use),
-            ..defaults
-        }
-    }
-}
-
-/// Whether `option` is defined in this file.
+/// Whether `option` belongs to one of these groups.
 pub(crate) fn contains(option: &Arg) -> bool {
     SharedOptions::contains(option)
         || RouterOptions::contains(option)

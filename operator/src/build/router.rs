@@ -55,19 +55,19 @@ pub(super) fn build(cluster: &ValidCluster, observed: &ObservedState, n_pods: i3
 
 fn variables(cluster: &ValidCluster) -> Vec<Value> {
     let spec = &cluster.spec;
-    let options = [
-        ("RINGKV_MAX_SCRIPT_MS", json!(spec.node.max_script_milliseconds)),
-        ("RINGKV_SPLIT_MULTI_KEY", json!(spec.router.split_multi_key)),
-        ("RINGKV_PIPELINE_ORDER", json!(spec.router.pipeline_order)),
-        ("RINGKV_THREADS", json!(spec.router.threads)),
-        ("RINGKV_DISCOVERY", json!(spec.router.discovery)),
-        ("RINGKV_PRIVATE_CHANNELS", json!(spec.router.private_channels)),
-        ("RINGKV_SLOWLOG_LOG_SLOWER_THAN", json!(spec.router.slowlog_log_slower_than)),
-        ("RINGKV_METRICS_USER_NAMES", json!(spec.router.metrics_user_names)),
+    let declared = spec.router.options.variables();
+    let mut declared = declared.iter().map(|(name, value)| (name.as_str(), value.clone()));
+    // Another order would change the template, and so restart the routers.
+    let mut options = vec![("RINGKV_MAX_SCRIPT_MS", json!(spec.node.max_script_milliseconds))];
+    options.extend(declared.by_ref().take(2));
+    options.push(("RINGKV_THREADS", json!(spec.router.threads)));
+    options.push(("RINGKV_DISCOVERY", json!(spec.router.discovery)));
+    options.extend(declared);
+    options.extend([
         ("RINGKV_MAX_USER_CLIENTS", json!(spec.limits.as_ref().and_then(user_limits))),
         ("RINGKV_MAX_DATABASE_BYTES", json!(spec.limits.as_ref().and_then(database_limits))),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
-    ];
+    ]);
     pod::variables(&spec.router.pod, &options)
 }
 

@@ -374,6 +374,26 @@ fn autoscaled_routers_keep_their_number_except_around_hibernation() {
 }
 
 #[test]
+fn the_variables_of_routers_keep_their_order() {
+    let router = json!({
+        "splitMultiKey": true,
+        "pipelineOrder": "strict",
+        "threads": 4,
+        "discovery": "off",
+        "privateChannels": false,
+        "slowlogLogSlowerThan": 0,
+        "metricsUserNames": true,
+    });
+    let built = build(&json!({ "router": router }), "Deployment", "demo-router");
+    let env = built["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    let names = env.iter().filter_map(|it| it["name"].as_str()?.strip_prefix("RINGKV_"));
+    let names = Vec::from_iter(names).join(" ");
+    let expected = "SPLIT_MULTI_KEY PIPELINE_ORDER THREADS DISCOVERY PRIVATE_CHANNELS \
+                    SLOWLOG_LOG_SLOWER_THAN METRICS_USER_NAMES";
+    assert!(names.contains(expected), "{names}");
+}
+
+#[test]
 fn options_that_older_images_lack_become_variables() {
     let router = json!({
         "pipelineOrder": "per-key",

@@ -124,8 +124,11 @@ async fn follow(
     let mut known = Revision::default();
     let mut request = shard_api::view::watch(0);
     loop {
-        let quotas =
-            quotas::for_shard(&shard.name, &config.database_bytes_max, &metrics.statistics());
+        let quotas = quotas::for_shard(
+            &shard.name,
+            &config.options.max_database_bytes,
+            &metrics.statistics(),
+        );
         let poll = quota::attach(&request, &quotas);
         // The shard replies within a second even if nothing has changed.
         let reply = shard_timeout.run(connection.call(&poll)).await?;

@@ -411,7 +411,7 @@ impl ClientState {
         let timing = Timing { command, read_at_micros, execution_micros: 0 };
         self.pipeline.push(self.session.protocol(), (database, caller), len, work, timing);
         self.activity.record_command(command);
-        if self.thread.config.pipeline_order == PipelineOrder::Strict
+        if self.thread.config.options.pipeline_order == PipelineOrder::Strict
             || self.tracking.is_some()
             || self.reply_mode != ReplyMode::On
         {
@@ -439,7 +439,7 @@ impl ClientState {
             && entry.writes()
             && !matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
         // Imports, restores and the router's own commands need no order between keys.
-        entry.is_strict = self.thread.config.pipeline_order == PipelineOrder::Strict
+        entry.is_strict = self.thread.config.options.pipeline_order == PipelineOrder::Strict
             && !is_internal
             && !matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
             && !self.thread.is_restoring.get()
@@ -481,8 +481,8 @@ fn planner(thread: &Thread, hash: KeyHash) -> Planner {
     Planner {
         hash,
         version: thread.version.get(),
-        split_multi_key: thread.config.split_multi_key,
-        pipeline_order: thread.config.pipeline_order,
+        split_multi_key: thread.config.options.split_multi_key,
+        pipeline_order: thread.config.options.pipeline_order,
         is_restoring: thread.is_restoring.get(),
     }
 }

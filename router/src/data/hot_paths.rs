@@ -23,7 +23,7 @@ use crate::data::upstream::Upstream;
 use crate::data::worker::Worker;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::state::RouterState;
-use crate::{Config, PipelineOrder, Source};
+use crate::{Config, OptionValues, PipelineOrder, Source};
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
@@ -61,8 +61,8 @@ impl Relay {
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         // Transactions across shards need tasks, which never run here.
         let pipeline_order = PipelineOrder::PerKey;
-        let config =
-            Arc::new(Config { threads: 1, split_multi_key: true, pipeline_order, ..config });
+        let options = OptionValues { split_multi_key: true, pipeline_order, ..config.options };
+        let config = Arc::new(Config { threads: 1, options, ..config });
         let router = Arc::new(RouterState::new(&config).expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new(usize::MAX).0);
         let worker = Worker::new(

@@ -127,7 +127,7 @@ impl Thread {
     #[inline]
     pub(crate) fn databases_of(&self, session: &Session) -> Option<OwnDatabases> {
         let set = session.rights().databases?;
-        Some(OwnDatabases { set, has_private_channels: self.config.private_channels })
+        Some(OwnDatabases { set, has_private_channels: self.config.options.private_channels })
     }
 
     /// The current time on the [`StallClock`], which measures all timeouts of this thread.
@@ -220,7 +220,7 @@ impl Thread {
 
     /// Counts a connection of a user who is logging in. An error says that the user has too many.
     pub(crate) fn register_login(&self, user: &User) -> Result<UserPermit, String> {
-        let limit = self.config.user_clients_max.of(user);
+        let limit = self.config.options.max_user_clients.of(user);
         let limit = limit.filter(|_| self.allows(Feature::Isolation)).unwrap_or(usize::MAX);
         let name = &*user.name;
         self.router.user_clients.acquire(name, limit).ok_or_else(|| {

@@ -138,7 +138,7 @@ impl Transactions {
         let has_documents = self.thread.router.documents.is_on();
         let mut request = Request::new(hash, body, Limits { databases, has_documents, ..limits });
         request.cluster_version = self.thread.version.get();
-        let size_limits = &self.thread.config.database_bytes_max;
+        let size_limits = &self.thread.config.options.max_database_bytes;
         if !size_limits.is_empty() && self.thread.allows(ring::Feature::Isolation) {
             let shards = self.thread.router.metrics.statistics();
             request.full_databases = crate::quotas::full_databases(size_limits, &shards);

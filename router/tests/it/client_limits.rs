@@ -56,7 +56,7 @@ fn a_user_at_the_limit_is_refused_and_disconnected_while_others_log_in() {
     let dir = TempDir::new().expect("a directory");
     let world = World::start_with(1, |config| {
         configure_users(config, &dir);
-        config.user_clients_max = "1,shop=2".parse().expect("limits");
+        config.options.max_user_clients = "1,shop=2".parse().expect("limits");
     });
     let _others = ["shop", "ops", "ops", "ops"].map(|user| log_in(&world, user));
     let mut shop = log_in(&world, "shop");
@@ -79,7 +79,7 @@ fn the_limit_of_a_user_waits_for_the_finalization() {
     let dir = TempDir::new().expect("a directory");
     let world = World::start_without_receipts(1, |config| {
         configure_users(config, &dir);
-        config.user_clients_max = "1".parse().expect("limits");
+        config.options.max_user_clients = "1".parse().expect("limits");
     });
     let _clients = [(); 3].map(|()| log_in(&world, "shop"));
 }

@@ -80,7 +80,8 @@ fn a_transaction_that_does_not_run_selects_nothing() {
 
 #[test]
 fn nothing_overtakes_a_transaction_that_starts_with_a_script_without_keys() {
-    let world = World::start_with(1, |config| config.pipeline_order = PipelineOrder::Strict);
+    let world =
+        World::start_with(1, |config| config.options.pipeline_order = PipelineOrder::Strict);
     let script = "EVAL redis.call('SELECT',1)return(redis.call('INCR','other')) 0";
     let replies = exec_then(&mut world.client(), &[script, "INCR n"], "INCR n");
     assert_eq!(replies, ["[1 1]", "2"]);

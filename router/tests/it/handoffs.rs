@@ -124,7 +124,7 @@ fn commands_wait_for_a_loading_shard() {
 
 #[test]
 fn a_multi_key_command_is_split_again_when_some_keys_move() {
-    move_keys_during_mset(&World::start_with(3, |config| config.split_multi_key = true));
+    move_keys_during_mset(&World::start_with(3, |config| config.options.split_multi_key = true));
 }
 
 #[test]

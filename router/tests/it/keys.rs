@@ -29,7 +29,7 @@ fn replies_keep_pipeline_order() {
 
 #[test]
 fn multi_key_commands_are_split_and_merged_in_order() {
-    let world = World::start_with(3, |config| config.split_multi_key = true);
+    let world = World::start_with(3, |config| config.options.split_multi_key = true);
     let mut client = world.client();
     let all = |prefix: &str| (0..40).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>().join(" ");
     let pairs: Vec<String> = (0..40).map(|n| format!("key{n} value{n}")).collect();
@@ -51,7 +51,7 @@ fn multi_key_commands_are_split_and_merged_in_order() {
 
 #[test]
 fn a_partial_failure_reports_how_much_was_applied() {
-    let world = World::start_without_receipts(2, |config| config.split_multi_key = true);
+    let world = World::start_without_receipts(2, |config| config.options.split_multi_key = true);
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     world.shards[1].cut_at("MSET", Cut::Unexecuted);
     let mut client = world.client();

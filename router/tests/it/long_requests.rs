@@ -18,7 +18,7 @@ fn start(shard_count: usize) -> (World, TempDir) {
     let users = UsersFile::open(dir.path().join("users")).expect("valid users");
     let world = World::start_with(shard_count, |config| {
         config.users = Some(users);
-        config.exports_user_names = true;
+        config.options.metrics_user_names = true;
     });
     world.bypass_proxies();
     (world, dir)

@@ -15,7 +15,7 @@ fn start(n_shards: usize) -> World {
     World::start_with(n_shards, |config| {
         config.clients_bytes_max = BUDGET;
         // Two values are too large for a transaction.
-        config.split_multi_key = true;
+        config.options.split_multi_key = true;
     })
 }
 
@@ -40,7 +40,7 @@ fn expect_nothing_left(world: &World) {
 fn clients_that_together_exceed_the_budget_take_turns() {
     let world = World::start_with(2, |config| {
         config.clients_bytes_max = BUDGET;
-        config.split_multi_key = true;
+        config.options.split_multi_key = true;
         // A transaction may have to overdraw the budget, which it does after this time.
         config.slow_client_grace = Duration::from_secs(3);
     });

@@ -17,7 +17,7 @@ pub(crate) const N_CLIENTS: usize = 16;
 fn start(thread_use: ThreadUse) -> World {
     World::start_with(2, |config| {
         config.threads = 4;
-        config.thread_use = thread_use;
+        config.options.thread_use = thread_use;
         config.drain_timeout = Duration::from_secs(3_600);
     })
 }
@@ -130,9 +130,9 @@ fn moving_clients_keep_their_logins_and_follow_the_users_file() {
     write_users("write", "app");
     let world = World::start_with(1, |config| {
         config.threads = 4;
-        config.thread_use = ThreadUse::Cycle;
+        config.options.thread_use = ThreadUse::Cycle;
         config.users = Some(UsersFile::open(dir.path().join("users")).expect("valid users"));
-        config.user_clients_max = N_CLIENTS.to_string().parse().expect("a limit");
+        config.options.max_user_clients = N_CLIENTS.to_string().parse().expect("a limit");
     });
     let mut clients = connect(&world);
     for client in &mut clients {

@@ -75,7 +75,7 @@ fn commands_that_publish_or_return_values_or_are_strict_do_not_pass_a_message() 
         (PipelineOrder::PerKey, format!("MULTI;INCR {near};PUBLISH c 2;EXEC")),
         (PipelineOrder::Strict, format!("INCR {near}")),
     ] {
-        let world = World::start_with(3, |config| config.pipeline_order = order);
+        let world = World::start_with(3, |config| config.options.pipeline_order = order);
         let mut client = world.client();
         client.send_all(format!("INCR {far};PUBLISH c 1;{later}").split(';'));
         client.expect(["1", "0"]);

@@ -9,7 +9,7 @@ const FULL: &str = "-ERR database full: database 0 has reached its limit of 1024
 #[test]
 fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
     let world = World::start_with(2, |config| {
-        config.database_bytes_max = "0=100KiB".parse().expect("limits");
+        config.options.max_database_bytes = "0=100KiB".parse().expect("limits");
     });
     // The proxies answer the long polls themselves.
     world.bypass_proxies();
@@ -57,7 +57,7 @@ fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
 #[test]
 fn a_full_database_is_handed_off_whole() {
     let world = World::start_with(2, |config| {
-        config.database_bytes_max = "0=100KiB".parse().expect("limits");
+        config.options.max_database_bytes = "0=100KiB".parse().expect("limits");
     });
     world.bypass_proxies();
     let mut client = world.client();

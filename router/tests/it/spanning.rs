@@ -213,7 +213,7 @@ fn clients_block_on_keys_of_several_shards() {
 fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
     let world = World::start_with(2, |config| {
         config.clients_bytes_max = 1 << 20;
-        config.split_multi_key = true;
+        config.options.split_multi_key = true;
     });
     let [near, far] = two_keys();
     let mut client = world.client();

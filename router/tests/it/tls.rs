@@ -174,7 +174,7 @@ fn plaintext_clients_get_their_outstanding_replies_when_tls_becomes_required() {
 fn clients_move_with_their_tls_sessions_and_plaintext_still_ends() {
     let (world, certificate, tls) = start(Mode::Accept, |config| {
         config.threads = 4;
-        config.thread_use = ThreadUse::Cycle;
+        config.options.thread_use = ThreadUse::Cycle;
     });
     let mut clients =
         Vec::from_iter((0..N_CLIENTS).map(|_| (certificate.client(&world), world.client())));

@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
 use ring::{ClusterVersion, Feature, Point, RingRange};
-use router::{Config, PipelineOrder, Router, Source, ThreadUse};
+use router::{Config, OptionValues, PipelineOrder, Router, Source, ThreadUse};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
 use tokio::runtime::Handle;
@@ -55,7 +55,7 @@ pub(crate) fn key_in(range: RingRange) -> String {
 fn config(source: Source) -> Config {
     Config {
         threads: 2,
-        thread_use: ThreadUse::All,
+        options: OptionValues { thread_use: ThreadUse::All, ..OptionValues::default() },
         shard_timeout: TIMEOUT,
         retry_timeout: TIMEOUT,
         unread_timeout: TIMEOUT,
@@ -70,7 +70,7 @@ fn config(source: Source) -> Config {
 
 /// Lets pipelined commands for different shards run in parallel, and fail independently.
 pub(crate) const fn per_key(config: &mut Config) {
-    config.pipeline_order = PipelineOrder::PerKey;
+    config.options.pipeline_order = PipelineOrder::PerKey;
 }
 
 impl World {

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
     TopologySpreadConstraint, Volume, VolumeMount,
 };
 use kube::KubeSchema;
+use router_options::OptionFields;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -72,35 +73,15 @@ pub struct RouterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
     pub max_clients_bytes: Option<i64>,
-    /// Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards.
-    /// That is faster and suits caches, but is not atomic. Defaults to false.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub split_multi_key: Option<bool>,
-    /// With strict, the default, a connection's commands take effect in the order sent, also across
-    /// shards. With per-key, which is faster, that holds only for commands on the same key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "schemas::without_descriptions::<PipelineOrder>")]
-    pub pipeline_order: Option<PipelineOrder>,
     /// Who gets answers to CLUSTER and SENTINEL. With auto, the default, clients that only detect
     /// the mode do not. With cluster, every client sees a cluster, and with "off", which needs its
     /// quotes in YAML, none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::without_descriptions::<Discovery>")]
     pub discovery: Option<Discovery>,
-    /// Lets users who are confined to databases share pub/sub channels only with those who have the
-    /// same databases. Unless this is false, they cannot log in before cluster version 0.5.
-    /// Defaults to true.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub private_channels: Option<bool>,
-    /// Execution time from which a command enters the slow log, in microseconds. 0 logs every
-    /// command, and -1 none. Defaults to 10000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = -1))]
-    pub slowlog_log_slower_than: Option<i64>,
-    /// Exports figures for each user on /metrics, which shows their names without a login. Defaults
-    /// to false.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metrics_user_names: Option<bool>,
+    #[serde(flatten)]
+    #[allow(missing_docs)]
+    pub options: OptionFields,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ServiceSettings,
@@ -117,12 +98,8 @@ impl Default for RouterSettings {
             threads: None,
             max_clients: None,
             max_clients_bytes: None,
-            split_multi_key: None,
-            pipeline_order: None,
             discovery: None,
-            private_channels: None,
-            slowlog_log_slower_than: None,
-            metrics_user_names: None,
+            options: OptionFields::default(),
             service: ServiceSettings::default(),
             pod: PodSettings::default(),
         }
@@ -131,15 +108,6 @@ impl Default for RouterSettings {
 
 const fn default_router_replicas() -> i32 {
     2
-}
-
-/// The values of the router's `--pipeline-order`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[allow(missing_docs)]
-pub enum PipelineOrder {
-    Strict,
-    PerKey,
 }
 
 /// The values of the router's `--discovery`.

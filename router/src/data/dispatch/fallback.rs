@@ -32,7 +32,7 @@ impl ClientState {
                 self.pipeline.replace_work(position, hash.database, work);
             }
             (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
-            (Ok(work @ Work::Gather(_)), Some(_)) if self.thread.config.split_multi_key => {
+            (Ok(work @ Work::Gather(_)), Some(_)) if self.thread.config.options.split_multi_key => {
                 self.thread.counters.transactions.splits.add(1);
                 self.pipeline.replace_work(position, hash.database, work);
             }

@@ -77,7 +77,7 @@ impl ClientState {
             Id::Cluster => {
                 Ok(plan_cluster(command, &self.discovery, session.database(), ctx.worker)?)
             }
-            Id::Time if thread.config.pipeline_order == PipelineOrder::Strict => {
+            Id::Time if thread.config.options.pipeline_order == PipelineOrder::Strict => {
                 let thread = Rc::clone(thread);
                 Ok(Box::pin(async move {
                     Ok(time_reply(Duration::from_micros(thread.clock.unix_micros())))

@@ -23,7 +23,7 @@ pub(super) struct Planner {
     /// The hash function of the client's database.
     pub(super) hash: KeyHash,
     pub(super) version: ClusterVersion,
-    /// See [`crate::Config::split_multi_key`].
+    /// See [`router_options::OptionValues::split_multi_key`].
     pub(super) split_multi_key: bool,
     pub(super) pipeline_order: PipelineOrder,
     pub(super) is_restoring: bool,

@@ -28,7 +28,7 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = shared.plan.workers[number];
     if shared.plan.orders_per_key {
-        config.pipeline_order = PipelineOrder::PerKey;
+        config.options.pipeline_order = PipelineOrder::PerKey;
     }
     shared.log(&format!("{name} starts with {} workers", config.threads));
     let process = Process::new(&name, turmoil::lookup(name.as_str()));

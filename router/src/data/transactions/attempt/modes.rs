@@ -46,7 +46,7 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
     let n_shards = |run: &[Entry<Job>]| run.iter().fold(0, |all, it| all | it.shards).count_ones();
     // Commands that their shard could run must not keep a key away from that fast path.
     let is_needed = jobs().any(|job| job.spans_shards)
-        || thread.config.pipeline_order == PipelineOrder::Strict
+        || thread.config.options.pipeline_order == PipelineOrder::Strict
             && runs().any(|run| n_shards(run) > 1);
     // Idle consumers compete for every element, but producers would only lose by being forwarded.
     let active = || runs().filter(|run| run.iter().any(|entry| !entry.job.is_idle));

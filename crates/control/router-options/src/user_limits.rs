@@ -31,13 +31,13 @@ impl std::error::Error for InvalidUserLimits {}
 
 impl UserLimits {
     /// The limit of this user, if there is one.
-    pub(crate) fn of(&self, user: &User) -> Option<usize> {
+    pub fn of(&self, user: &User) -> Option<usize> {
         let general = (user.rights.role != Role::Admin).then_some(self.others);
         self.named.get(&*user.name).copied().or(general).filter(|limit| *limit > 0)
     }
 
     /// The users that have a figure of their own.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.named.keys().map(String::as_str)
     }
 }
