@@ -54,12 +54,11 @@ pub(crate) struct AcceptLostReplicasRequest {
 }
 
 /// The fields that a router adds to the coordinator's status.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct RouterStatus {
     /// How long handoffs have delayed writes at this router.
     pub(crate) write_pause: WritePause,
-    /// Older routers do not report this.
-    pub(crate) transactions: Option<TransactionStatus>,
+    pub(crate) transactions: TransactionStatus,
 }
 
 /// The response to `GET /status`, from a coordinator or through a router.
@@ -71,7 +70,7 @@ pub(crate) struct StatusResponse {
     pub(crate) status: Status,
     /// The router's additions, if the request went through a router.
     pub(crate) router: Option<RouterStatus>,
-    /// `None` from a coordinator, or from a router of an older release.
+    /// `None` from a coordinator.
     pub(crate) problems: Option<Vec<Problem>>,
     /// The load of the users that the caller may see.
     pub(crate) users: Vec<router::UserStatus>,

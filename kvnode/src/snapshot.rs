@@ -119,7 +119,7 @@ impl Snapshots {
             self.end(id).await;
             return Err(problem);
         }
-        let ids = Some(begun.decisions.iter().copied().collect());
+        let ids = begun.decisions.iter().copied().collect();
         *self.shared.held.lock() = Some(Held { id, begun, has_marker });
         Ok(Committed { ids })
     }
@@ -215,10 +215,9 @@ impl Snapshots {
         &self,
         Held { id, begun, .. }: Held,
         ranges: RangeSet,
-        committed: Committed,
+        Committed { ids: committed }: Committed,
     ) -> Result<(), Problem> {
         let BegunHold { decisions, mut intents, .. } = begun;
-        let committed = committed.ids.unwrap_or_default();
         if !decisions.iter().all(|id| committed.contains(id)) {
             return Err(unconfirmed(Unconfirmed::Committing));
         }

@@ -4,7 +4,7 @@
 
 import { toFragment } from "./address.js";
 import { h, scrollable, showPanel, table } from "./dom.js";
-import { bytes, compact, count, optional } from "./format.js";
+import { bytes, compact, count } from "./format.js";
 import { shardLabel } from "./ring.js";
 
 const DATABASES = 16;
@@ -35,11 +35,11 @@ export function showDatabases(overview) {
     .map(({ database, evictions_per_second: rate, colocated, shard, ...row }) => [
       h("a", { href: toFragment({ database: `${database}` }) }, `Database ${database}`),
       count(row.keys),
-      optional(row.bytes, bytes),
-      optional(row.commands_per_second, count),
+      bytes(row.bytes),
+      count(row.commands_per_second),
       count(row.expiring_keys),
       row.eviction_policy,
-      optional(row.evicted_keys, count) + (rate ? ` (${compact(rate)}/s)` : ""),
+      count(row.evicted_keys) + (rate ? ` (${compact(rate)}/s)` : ""),
       shard ? shardLabel(shard) : colocated ? "An unreachable shard" : "Not colocated",
     ]);
   const content = rows.length > 0 && scrollable("Figures by database", table(COLUMNS, rows));

@@ -345,15 +345,11 @@ function transactionFigures(transactions) {
   return table(["At this router", "Mean"], rows);
 }
 
-/** @param {Transactions | undefined} transactions */
+/** @param {Transactions} transactions */
 function showTransactions(transactions) {
-  const idle = transactions?.reason ? `Off: ${transactions.reason}` : "None at this router.";
-  showPanel(
-    "transactions",
-    transactions && transactionFigures(transactions),
-    ...prose(transactions ? idle : "Unknown."),
-  );
-  const rows = (transactions?.contended_keys ?? []).map((key) => [
+  const idle = transactions.reason ? `Off: ${transactions.reason}` : "None at this router.";
+  showPanel("transactions", transactionFigures(transactions), ...prose(idle));
+  const rows = transactions.contended_keys.map((key) => [
     keyName(key),
     format.count(key.conflicts_per_second),
   ]);

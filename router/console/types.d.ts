@@ -9,8 +9,7 @@ export interface Overview {
     name: string;
     clients: number;
     memory: Memory | null;
-    /** Missing if an older router answers during an upgrade. */
-    transactions?: Transactions;
+    transactions: Transactions;
   };
   kubernetes: { name: string; namespace: string } | null;
   login: {
@@ -30,17 +29,15 @@ export interface Overview {
   certificates: Certificate[];
   /** Null unless the role is admin. */
   slow_commands: SlowCommand[] | null;
-  /** Missing if an older router answers during an upgrade. */
-  users?: User[];
+  users: User[];
 }
 
-/** The user and the database are missing if an older router answers. */
 export interface SlowCommand {
   at_ms: number;
   duration_ms: number;
   command: string;
-  user?: string;
-  database?: number;
+  user: string;
+  database: number;
 }
 
 export interface User {
@@ -58,23 +55,21 @@ export interface Status {
   volumes?: { host: string; usage: Shard["usage"] }[];
   rebalance: Rebalance | null;
   lost: { server: { name: string } }[];
-  /** Missing if an older router answers during an upgrade. */
-  databases?: Database[];
+  databases: Database[];
   /** Missing until the operator, and the router that answers, have been upgraded. */
   version?: { current: string; message: string } | null;
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
   large_keys: (ListedKey & { bytes: number; collection?: Collection })[];
 }
 
-/** The figures that can be null are unknown while a shard runs an older release. */
 export interface Database {
   database: number;
   keys: number;
   expiring_keys: number;
-  bytes: number | null;
-  commands_per_second: number | null;
-  evicted_keys: number | null;
-  evictions_per_second: number | null;
+  bytes: number;
+  commands_per_second: number;
+  evicted_keys: number;
+  evictions_per_second: number;
   eviction_policy: string;
   colocated: boolean;
   /** Null unless the database is colocated on a shard that is reachable. */

@@ -8,7 +8,7 @@ import { clock, count, latency } from "./format.js";
 const USER_COLUMNS = ["User", "Connections", "Commands/s", "Execution time/s"];
 
 /** @param {Overview} overview */
-export function showUsers({ users = [] }) {
+export function showUsers({ users }) {
   const rows = users.map((user) => [
     h("div", { class: "key" }, user.name),
     count(user.connections),
@@ -22,12 +22,7 @@ export function showUsers({ users = [] }) {
 /** @param {Overview} overview */
 export function showSlowCommands({ slow_commands: commands }) {
   const rows = (commands ?? []).map(({ at_ms, command, duration_ms, user, database }) => [
-    h(
-      "div",
-      { class: "key" },
-      h("bdi", {}, command),
-      user !== undefined && note(`User ${user}, database ${database}`),
-    ),
+    h("div", { class: "key" }, h("bdi", {}, command), note(`User ${user}, database ${database}`)),
     clock(at_ms),
     latency(duration_ms),
   ]);

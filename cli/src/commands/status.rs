@@ -104,8 +104,7 @@ pub(crate) fn report(response: &StatusResponse) -> String {
     });
     let now_ms = SystemClock::new().unix_ms();
     let changes = leader_changes(&response.status, now_ms);
-    let transactions =
-        response.router.as_ref().and_then(|it| transactions(it.transactions.as_ref()?));
+    let transactions = response.router.as_ref().and_then(|it| transactions(&it.transactions));
     let sections = [
         Some(text(&response.status)),
         usage::database_table(&response.status),

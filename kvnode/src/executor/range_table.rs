@@ -109,7 +109,7 @@ impl RangeTable {
             lookups: stats.lookups,
             eviction: stats.eviction.clone(),
             activity: stats.activity.clone(),
-            databases: Some(stats.databases.activity.clone()),
+            databases: stats.databases.activity.clone(),
             database_sizes: stats.database_sizes.clone(),
             large_keys: stats.large_keys.clone(),
             replication: stats.replication,

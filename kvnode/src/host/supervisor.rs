@@ -288,7 +288,7 @@ impl Supervisor<'_> {
             }
         };
         require_token(self.config.access.token.clone(), self.api.routes())
-            // A router that does not know the leader yet would take a 404 for an older release.
+            // A router that does not know the leader yet retries after a 503, but not after a 404.
             .route("/admin/v1/snapshots/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
             .route("/admin/v1/archive/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
             .route("/healthz", get(async || "ok\n"))

@@ -43,29 +43,22 @@ pub(super) struct Report {
     pub(super) free_bytes: u64,
     /// The result of the latest audit.
     pub(super) digest: Option<Digest>,
-    #[serde(default)]
     pub(super) last: LastEntry,
     /// The sorted voters, if there are exactly three and the replica has caught up with a leader.
     pub(super) voters: Option<[ReplicaId; 3]>,
     /// The approximate size of a snapshot of the replica.
-    #[serde(default)]
     pub(super) stored_bytes: u64,
     /// Whether the replica needs a snapshot that does not fit next to its data.
-    #[serde(default)]
     pub(super) lacks_space: bool,
     /// How long writes must at least take to fill a memtable, for the replica to keep up.
-    #[serde(default)]
     pub(super) min_fill_ms: u16,
     /// Whether the replica accepts compressed frames on the connection that carries this report.
-    #[serde(default)]
     pub(super) accepts_compression: bool,
-    #[serde(default)]
     pub(super) leadership: LeadershipReport,
 }
 
 /// The part of a report that leadership transfers depend on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct LeadershipReport {
     pub(super) metrics: HealthMetrics,
     /// The group's latest transfer for a gray failure, whichever replica made it.
@@ -79,7 +72,7 @@ pub(super) enum Frame {
     /// Identifies the intended receiver, and carries the cluster's token if there is one.
     Greeting(ReplicaAssignment, Option<Secret>),
     Raft(Message),
-    /// The leader of this term is running. An earlier release closes the connection in response.
+    /// The leader of this term is running.
     Keepalive(u64),
     /// Announces a snapshot of about this many bytes. Its chunks follow, and then `MsgSnapshot`.
     Offer(u64),

@@ -3,7 +3,6 @@
 use axum::extract::{Path, Query, State};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use bytes::Bytes;
 use ring::RangeSet;
 use shard_api::{
     Accepted, Committed, Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage,
@@ -17,6 +16,7 @@ pub(crate) fn routes(snapshots: Snapshots) -> Router {
     Router::new()
         .route("/admin/v1/snapshots/{id}", delete(end))
         .route("/admin/v1/snapshots/{id}/prepare", post(prepare))
+        // Routers of release 0.5.0 prepare a marker here.
         .route("/admin/v1/snapshots/{id}/prepare-marker", post(prepare))
         .route("/admin/v1/snapshots/{id}/hold", post(hold))
         .route("/admin/v1/snapshots/{id}/release", post(release))
@@ -46,11 +46,8 @@ async fn hold(
 async fn release(
     State(snapshots): State<Snapshots>,
     Path(id): Path<SnapshotId>,
-    body: Bytes,
+    Body(committed): Body<Committed>,
 ) -> Result<Json<Confirmation>, Problem> {
-    // A router of release 0.3 sends no body.
-    let committed = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body[..] })
-        .map_err(|error| Problem::new(400, "malformed request", error.to_string()))?;
     snapshots.release(id, committed).await.map(Json)
 }
 

@@ -215,10 +215,11 @@ fn a_release_completes_a_decided_transaction_and_is_refused_without_its_id() {
         cluster.request("a", async |client, at| client.hold_for_snapshot(at, id, request).await)
     };
     let id = SnapshotId(1);
-    assert_eq!(hold(id).unwrap().ids, Some([7].into()));
-    // A router of release 0.3 sends no body.
-    let head = format!("POST /admin/v1/snapshots/{id}/release HTTP/1.1");
-    let (_, problem) = cluster.http("a", &head, b"");
+    assert_eq!(hold(id).unwrap().ids, [7].into());
+    let none = shard_api::Committed::default();
+    let released =
+        cluster.request("a", async |client, at| client.release_snapshot(at, id, &none).await);
+    let problem = refusal(released).to_string();
     assert!(problem.contains(&Unconfirmed::Committing.to_string()), "{problem}");
     assert_eq!(refusal(keep_alive(&cluster, id)).status, 410);
 

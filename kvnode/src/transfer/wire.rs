@@ -173,7 +173,7 @@ impl ToTarget {
                 out.put_u8(END);
                 out.put_u32(end.attempt);
                 out.put_u64(end.watermark);
-                // Unused. Earlier releases read this field as a lower limit for their expiry clock.
+                // Unused, but part of the frame.
                 out.put_u64(0);
                 out.put_u64(end.version_clock);
             }

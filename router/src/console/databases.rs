@@ -24,7 +24,7 @@ impl Evictions {
     /// Adds what an admitted shard has evicted since its previous view.
     pub(super) fn observe(&mut self, view: &ShardView) {
         let counts: Counts = std::array::from_fn(|database| {
-            let activity = view.databases.as_ref().and_then(|all| all.get(&(database as u8)));
+            let activity = view.databases.get(&(database as u8));
             activity.map_or(0, |activity| activity.evicted_keys)
         });
         let previous = self.reported.insert(view.shard.name.clone(), (view.view, counts));
@@ -47,13 +47,10 @@ pub(crate) fn table(
 ) -> Vec<DatabaseStatus> {
     let (stored, _) = totals(statistics);
     let policies = eviction(statistics).policies;
-    // A sum over some of the shards would be mistaken for the total.
-    let is_known = statistics.values().all(|shard| shard.databases.is_some());
     let rows = (0..DATABASES).zip(evictions.totals).filter_map(|(database, evicted_keys)| {
         let rate = |of: fn(&DatabaseActivity) -> u64| {
             sum(statistics, |shard| {
-                let current = shard.databases.as_ref().filter(|_| shard.is_serving);
-                current.and_then(|all| all.get(&database)).map_or(0, of)
+                shard.databases.get(&database).filter(|_| shard.is_serving).map_or(0, of)
             })
         };
         let (keys, expiring_keys) = stored.databases.get(&database).copied().unwrap_or_default();
@@ -67,10 +64,10 @@ pub(crate) fn table(
             database,
             keys,
             expiring_keys,
-            bytes: is_known.then_some(bytes),
-            commands_per_second: is_known.then_some(commands_per_second),
-            evicted_keys: is_known.then_some(evicted_keys),
-            evictions_per_second: is_known.then_some(evictions_per_second),
+            bytes,
+            commands_per_second,
+            evicted_keys,
+            evictions_per_second,
             eviction_policy: policy.map_or("noeviction", String::as_str).to_owned(),
             colocated: location.is_some(),
             shard: location.and_then(|it| it.shard.clone()),
@@ -95,7 +92,7 @@ mod tests {
         let shards = ["a", "b", "c"].map(|name| {
             let mut shard = ShardStatistics {
                 is_serving: name != "c",
-                databases: Some(activity(0)),
+                databases: activity(0),
                 ..ShardStatistics::default()
             };
             shard.stored.databases.insert(3, (5, 1));
@@ -123,15 +120,6 @@ mod tests {
     }
 
     #[test]
-    fn an_older_shard_leaves_only_the_key_counts_known() {
-        let mut statistics = statistics();
-        statistics.get_mut("a").unwrap().databases = None;
-        let row = table(&statistics, &Evictions::default(), &[]).pop().unwrap();
-        assert_eq!(row.keys, 15);
-        assert_eq!([row.bytes, row.commands_per_second, row.evicted_keys], [None; 3]);
-    }
-
-    #[test]
     fn evicted_keys_outlast_the_processes_that_counted_them() {
         let mut evictions = Evictions::default();
         for (case, shard, number, count, total) in [
@@ -142,10 +130,10 @@ mod tests {
             ("a lower count", 0, 7, 3, 115),
             ("a lower view number", 0, 2, 20, 135),
         ] {
-            let databases = Some(activity(count));
+            let databases = activity(count);
             evictions.observe(&ShardView { view: number, databases, ..view(shard, &[]).1 });
             let rows = table(&Statistics::new(), &evictions, &[]);
-            assert_eq!(rows[0].evicted_keys, Some(total), "{case}");
+            assert_eq!(rows[0].evicted_keys, total, "{case}");
         }
     }
 }

@@ -26,8 +26,8 @@ pub(crate) struct ShardStatistics {
     pub(crate) eviction: EvictionSettings,
     /// Empty while the shard is unreachable or not serving.
     pub(crate) activity: Activity,
-    /// `None` if the shard's release does not report it. The rates hold only while it is serving.
-    pub(crate) databases: Option<BTreeMap<u8, DatabaseActivity>>,
+    /// The rates hold only while the shard is serving.
+    pub(crate) databases: BTreeMap<u8, DatabaseActivity>,
     /// The sizes of the databases that have a limit.
     pub(crate) database_sizes: BTreeMap<u8, DatabaseSize>,
     pub(crate) large_keys: Vec<LargeKey>,
@@ -96,7 +96,7 @@ impl Reports {
             lookups: take(&mut view.lookups),
             eviction: take(&mut view.eviction),
             activity: take(&mut view.activity),
-            databases: view.databases.take(),
+            databases: take(&mut view.databases),
             database_sizes: take(&mut view.database_sizes),
             large_keys: take(&mut view.large_keys),
         };

@@ -150,11 +150,7 @@ async fn follow(
             return Err(io::Error::other("a different shard is listening at its address"));
         }
         *has_view = true;
-        request = if new.supports_deltas {
-            shard_api::view::watch_changes(new.view, known.tag())
-        } else {
-            shard_api::view::watch(new.view)
-        };
+        request = shard_api::view::watch_changes(new.view, known.tag());
         let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
         if updates.send(update).await.is_err() {
             return Ok(());

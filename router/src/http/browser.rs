@@ -255,11 +255,7 @@ async fn read_page(
     let command = Command::new(&args);
     // The fields are slices that keep the whole reply in memory.
     drop(args);
-    let reply = match reader.call(command).await {
-        // A shard of an older release has no TTLs for fields.
-        Err(BrowseError::Command(ErrorKind::UnknownCommand, _)) => Value::Array(Some(Vec::new())),
-        result => result?.0,
-    };
+    let reply = reader.call(command).await?.0;
     let mut ttls = error::array(&reply)?.iter();
     for item in &mut page.items {
         item["ttl_ms"] = ttls.next().and_then(unsigned).into();

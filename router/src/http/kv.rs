@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use resp::commands::Rights;
-use resp::redis::{ErrorKind, SYNTAX_ERROR};
+use resp::redis::ErrorKind;
 use resp::{Command, Value};
 
 use super::body::{self, ReadError};
@@ -127,7 +127,8 @@ async fn conditional_write(
     let mut guard = exact_guard.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
     for _ in 0..MAX_WRITE_TRIES {
         let reply = match &guard {
-            Guard::Nothing if is_put => put_unconditional(api, args).await?,
+            // The previous version tells whether the key is new.
+            Guard::Nothing if is_put => execute(api, &with(args, &[b"OLD"])).await?,
             Guard::Nothing => execute(api, args).await?,
             Guard::Absent => execute(api, &with(args, &[b"IFNONE"])).await?,
             Guard::Version(version) => {
@@ -157,30 +158,13 @@ async fn conditional_write(
     Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too busy", detail))
 }
 
-/// Writes unconditionally, and asks for the previous version with `OLD` to learn whether the key is
-/// new. If an older shard rejects that option, resends the write without it.
-async fn put_unconditional(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
-    match call(api, &with(args, &[b"OLD"])).await? {
-        Value::Error(error) if error == SYNTAX_ERROR => execute(api, args).await,
-        reply => checked(reply),
-    }
-}
-
 fn with<'a>(args: &[&'a [u8]], more: &[&'a [u8]]) -> Vec<&'a [u8]> {
     [args, more].concat()
 }
 
 async fn execute(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
-    checked(call(api, args).await?)
-}
-
-async fn call(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
     let reply = api.execute_in(DATABASE, Command::new(args)).await?;
-    Value::parse(&reply).map_err(|_| unexpected_reply())
-}
-
-fn checked(reply: Value) -> Result<Value, HttpError> {
-    match reply {
+    match Value::parse(&reply).map_err(|_| unexpected_reply())? {
         Value::Error(error) => Err(command_error(&String::from_utf8_lossy(&error))),
         reply => Ok(reply),
     }

@@ -9,7 +9,7 @@ use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use barrier::{Cut, Step, Unconfirmed};
+use barrier::{Cut, Step};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -154,16 +154,7 @@ async fn prepare(
         let prepared = client.prepare_snapshot(shard.address, id, shard.request).await;
         prepared.map_err(|error| problem_of(shard.name, error))
     });
-    let outcomes = join_all(outcomes).await;
-    if outcomes.iter().any(Result::is_err) {
-        // A shard of release 0.3 has paused its transactions.
-        let mut deletions = Vec::new();
-        for (shard, outcome) in shards.iter().zip(&outcomes) {
-            deletions.extend(outcome.is_ok().then(|| client.delete_snapshot(shard.address, id)));
-        }
-        join_all(deletions).await;
-    }
-    all_or_worst(outcomes).map(drop)
+    all_or_worst(join_all(outcomes).await).map(drop)
 }
 
 /// Holds and releases the shards, and returns their confirmations in order. After a failure, no
@@ -203,7 +194,7 @@ async fn hold_and_release(
     let decided = client.hold_for_snapshot(shard.address, id, shard.request).await?.ids;
     progress.send_modify(|progress| {
         progress.cut.on_held(index);
-        progress.committed.extend(decided.iter().flatten());
+        progress.committed.extend(decided);
         progress.held_at_ms = SystemClock::new().unix_ms();
     });
     let mut changes = progress.subscribe();
@@ -214,12 +205,7 @@ async fn hold_and_release(
         let _ = client.delete_snapshot(shard.address, id).await;
         return Ok(None);
     }
-    let ids = progress.borrow().committed.clone();
-    if decided.is_none() && !ids.is_empty() {
-        let problem = Problem::new(503, "barrier failed", Unconfirmed::Committing.to_string());
-        return Err(ClientError::Refused(problem));
-    }
-    let committed = Committed { ids: Some(ids) };
+    let committed = Committed { ids: progress.borrow().committed.clone() };
     let confirmation = client.release_snapshot(shard.address, id, &committed).await?;
     progress.send_modify(|it| it.cut.on_confirmed(index, confirmation.ranges.clone()));
     Ok(Some(confirmation))
@@ -308,11 +294,6 @@ fn all_or_worst<T>(results: Vec<Result<T, Problem>>) -> Result<Vec<T>, Problem> 
 /// Converts the failure of a request to a shard into the response for the client.
 pub(super) fn problem_of(shard: &str, error: ClientError) -> Problem {
     let problem = match error {
-        ClientError::Refused(Problem { status: 404, .. }) => Problem::new(
-            501,
-            "shard too old",
-            "it runs a release without this kind of backup; finish upgrading the cluster first",
-        ),
         // Passing this on would make the client suspect its own password.
         ClientError::Refused(Problem { status: 401, .. }) => Problem::new(
             502,
@@ -372,13 +353,16 @@ mod tests {
     }
 
     #[test]
-    fn an_old_shard_is_reported_even_while_another_is_unreachable() {
+    fn a_refused_token_is_reported_even_while_another_is_unreachable() {
         let cause =
             HttpError::Unreachable(net::ConnectError::NoServer("connection refused".into()));
         let down = problem_of("kv-0", ClientError::Unreachable { address: "a:1".into(), cause });
-        let old = problem_of("kv-1", ClientError::Refused(Problem::new(404, "no such path", "")));
-        assert_eq!((down.status, old.status), (503, 501));
-        assert!(old.detail.starts_with("shard kv-1: ") && old.detail.contains("upgrad"), "{old}");
-        assert_eq!(all_or_worst(vec![Ok(()), Err(down), Err(old.clone())]), Err(old));
+        let denied = problem_of("kv-1", ClientError::Refused(Problem::new(401, "no token", "")));
+        assert_eq!((down.status, denied.status), (503, 502));
+        assert!(
+            denied.detail.starts_with("shard kv-1: ") && denied.detail.contains("--token-file"),
+            "{denied}"
+        );
+        assert_eq!(all_or_worst(vec![Ok(()), Err(down), Err(denied.clone())]), Err(denied));
     }
 }

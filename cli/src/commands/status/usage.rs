@@ -13,10 +13,10 @@ pub(super) fn database_table(status: &Status) -> Option<String> {
         vec![
             database.database.to_string(),
             humanize::count(database.keys),
-            cell(database.bytes, humanize::bytes),
-            cell(database.commands_per_second, humanize::count),
+            humanize::bytes(database.bytes),
+            humanize::count(database.commands_per_second),
             database.eviction_policy.clone(),
-            cell(database.evicted_keys, humanize::count),
+            humanize::count(database.evicted_keys),
             if database.colocated { "yes" } else { "no" }.to_owned(),
         ]
     });
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn databases_are_listed_with_a_dash_for_an_unknown_figure() {
+    fn databases_are_listed_with_their_figures() {
         let queue = DatabaseStatus {
             keys: 7,
             eviction_policy: "noeviction".into(),
@@ -95,26 +95,19 @@ mod tests {
         let cache = DatabaseStatus {
             database: 1,
             keys: 1_200,
-            bytes: Some(2 << 20),
-            commands_per_second: Some(30),
-            evicted_keys: Some(4),
+            bytes: 2 << 20,
+            commands_per_second: 30,
+            evicted_keys: 4,
             eviction_policy: "allkeys-lru".into(),
             ..DatabaseStatus::default()
         };
         let status = Status { databases: vec![queue, cache], ..Status::default() };
         let expected = "\
 database   keys    bytes  commands/s     eviction  evicted  colocated
-0             7        -           -   noeviction        -        yes
+0             7      0 B           0   noeviction        0        yes
 1         1,200  2.0 MiB          30  allkeys-lru        4         no
 ";
         assert_eq!(database_table(&status).unwrap(), expected);
-    }
-
-    #[test]
-    fn the_status_of_an_older_router_has_no_table_of_databases() {
-        let mut json = serde_json::to_value(Status::default()).unwrap();
-        json.as_object_mut().unwrap().remove("databases").unwrap();
-        assert_eq!(database_table(&serde_json::from_value(json).unwrap()), None);
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl ShardClient {
         self.send(address, Method::GET, "admin/v1/busy", Bytes::new()).await
     }
 
-    /// Asks which requests delay the others (`GET /workload`). Release 0.4.0 lacks this.
+    /// Asks which requests delay the others (`GET /workload`).
     pub async fn workload(&self, address: &str) -> Result<Workload, ClientError> {
         self.send(address, Method::GET, "admin/v1/workload", Bytes::new()).await
     }

@@ -21,8 +21,7 @@ pub fn watch(view: u64) -> Command {
     Command::new(&["RINGKV.WATCH", &view.to_string()])
 }
 
-/// Builds `RINGKV.WATCH <view> <tag>`, whose reply has only the [changes](crate::delta). The shard
-/// must have announced [`ShardView::supports_deltas`].
+/// Builds `RINGKV.WATCH <view> <tag>`, whose reply has only the [changes](crate::delta).
 pub fn watch_changes(view: u64, known: Tag) -> Command {
     Command::new(&["RINGKV.WATCH", &view.to_string(), &known.to_string()])
 }
@@ -55,7 +54,7 @@ pub struct ShardView {
     /// Whether the shard supports databases other than 0. Older releases do not.
     #[serde(rename = "takes_databases", default)]
     pub supports_databases: bool,
-    /// Whether the shard accepts [`watch_changes`]. Release 0.3.0 does not.
+    /// Always true. Routers of release 0.5.0 do not use [`watch_changes`] without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_deltas: bool,
     /// The colocated databases in the recorded ring document.
@@ -73,10 +72,9 @@ pub struct ShardView {
     /// The recent load and replication lag.
     #[serde(default)]
     pub activity: Activity,
-    /// The activity of each database that has any. `None` in release 0.3.0, which also leaves
-    /// [`Stored::database_bytes`] empty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub databases: Option<BTreeMap<u8, DatabaseActivity>>,
+    /// The activity of each database that has any.
+    #[serde(default)]
+    pub databases: BTreeMap<u8, DatabaseActivity>,
     /// The size of each database that has a limit, once the shard has measured it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub database_sizes: BTreeMap<u8, DatabaseSize>,
@@ -259,31 +257,24 @@ mod tests {
             lookups: Lookups::default(),
             eviction: EvictionSettings::default(),
             activity: Activity::default(),
-            databases: None,
+            databases: BTreeMap::new(),
             database_sizes: BTreeMap::new(),
             large_keys: Vec::new(),
             replication: Replication::default(),
         };
         let start = format!("{:032x}", 0x10);
         let last = format!("{:032x}", 0xff);
-        let mut wire_form = json!({
+        let wire_form = json!({
             "server": { "name": "kv-1", "incarnation": format!("{:032x}", 2) },
             "view": 7, "ring_epoch": 4, "admitted": true,
             "arcs": [{ "start": start, "last": last, "value": { "epoch": 3, "frozen": true } }],
             "takes_databases": true, "stored": { "databases": {}, "bytes": 0 },
             "lookups": { "hits": 0, "misses": 0, "expired": 0, "evicted": 0 },
             "activity": { "commands_per_second": 0, "hot_keys": [], "leader": null, "lag_ms": {} },
-            "large_keys": [],
+            "databases": {}, "large_keys": [],
             "replication": { "followers": 0, "quorum_followers": 0, "syncs_writes": false },
         });
         assert_eq!(serde_json::to_value(&view).unwrap(), wire_form);
-        assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
-        // Older releases do not send these fields.
-        wire_form
-            .as_object_mut()
-            .unwrap()
-            .retain(|name, _| name != "activity" && name != "large_keys");
-        wire_form["lookups"].as_object_mut().unwrap().remove("evicted");
         assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
     }
 }

@@ -63,11 +63,8 @@ pub enum Unconfirmed {
     /// Another replica may have served the ranges since the snapshot.
     #[error("the replica could not confirm that it is still the leader")]
     NotLeader,
-    /// A transaction is applied only in part, and a router or a shard of 0.3 cannot complete it.
-    #[error(
-        "a transaction across shards has not finished; if this keeps happening, finish upgrading \
-         the routers and shards"
-    )]
+    /// The shard has decided a transaction that the router does not list as committed.
+    #[error("a transaction across shards has not finished")]
     Committing,
 }
 

@@ -71,10 +71,9 @@ pub struct Fitness {
     pub metrics: HealthMetrics,
 }
 
-/// What a replica reports about its disk and its routers. The default stands for a replica of an
-/// earlier release, about which nothing is known.
+/// What a replica reports about its disk and its routers. The default stands for a replica that has
+/// not reported yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct HealthMetrics {
     /// See [`crate::FsyncLatency::recent`].
     pub fsync_latency: Option<Duration>,

@@ -52,7 +52,7 @@ pub struct Snapshot {
     /// Dropping the sender tells the task to end the snapshot.
     in_use: oneshot::Sender<()>,
     task: JoinHandle<()>,
-    /// Whether a shard has reported a collection. Then all shards accept [`PageQuery::offset`].
+    /// Whether a shard has reported a collection. Then all pages need [`PageQuery::offset`].
     has_collections: AtomicBool,
     is_during_import: bool,
 }
@@ -246,12 +246,6 @@ impl Snapshot {
                 Ok(response) => {
                     let page = Page::parse(response, from, query.offset.is_some());
                     return page.ok_or_else(|| Error::invalid("a page has invalid headers"));
-                }
-                // An older router does not know the parameter.
-                Err(Failed::Fatal(Error::Refused(Problem { status: 400, .. })))
-                    if query.offset.is_some() =>
-                {
-                    return Err(Error::Refused(Problem::reader_too_old()));
                 }
                 Err(failed) => retry.wait(failed).await?,
             }

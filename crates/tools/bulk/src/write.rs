@@ -59,7 +59,7 @@ impl Cluster {
             if should_retry(&error) {
                 retry.wait(Failed::Transient(text.into_owned())).await?;
             } else if outcome.is_group_error {
-                // Single commands reveal which key is refused, and also work on older shards.
+                // Single commands reveal which key is refused.
                 may_group = false;
             } else {
                 return Err(write.refused(&text));

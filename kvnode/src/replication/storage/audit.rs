@@ -98,7 +98,6 @@ impl Auditor {
 }
 
 impl Part {
-    /// Releases that do not know `after` reject the longer encoding, and report no checksum.
     fn encode(&self) -> Bytes {
         let mut bytes = [self.first, self.last].map(u64::to_be_bytes).concat();
         if let Some((family, key)) = &self.after {

@@ -54,7 +54,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             lookups: Lookups::default(),
             eviction: EvictionSettings::default(),
             activity: shard_api::Activity::default(),
-            databases: None,
+            databases: BTreeMap::new(),
             large_keys: Vec::new(),
             replication: Replication::default(),
         },

@@ -25,10 +25,8 @@ impl ShardClient {
         id: SnapshotId,
         request: HoldRequest,
     ) -> Result<(), ClientError> {
-        // Earlier releases would ignore the marker, and take a snapshot. They lack this route.
-        let path = path(id, if request.marker.is_some() { "/prepare-marker" } else { "/prepare" });
         let body = encode(address, &request)?;
-        self.send(address, Method::POST, &path, body).await.map(|Accepted {}| ())
+        self.send(address, Method::POST, &path(id, "/prepare"), body).await.map(|Accepted {}| ())
     }
 
     /// Makes the shard hold its commands and take a snapshot (`POST /snapshots/{id}/hold`).

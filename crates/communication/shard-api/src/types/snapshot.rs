@@ -81,9 +81,9 @@ pub struct ClusterSnapshot {
     /// `NAMESPACE/NAME` on Kubernetes.
     pub cluster_name: Option<String>,
     /// Tells the cluster from a copy of its volumes, which has the same ID: the KvCluster's UID,
-    /// or a fingerprint of a local cluster's data directory. Older routers do not report it.
+    /// or a fingerprint of a local cluster's data directory. Old archives lack it.
     pub instance: Option<String>,
-    /// The colocated databases. Older routers do not report them.
+    /// The colocated databases. Old archives lack them.
     pub colocated_databases: Option<DatabaseSet>,
     /// Whether the cluster was created for a restore that has not finished. If so, the snapshot may
     /// lack any of the keys, and must not be stored as a backup.
@@ -115,7 +115,7 @@ pub struct PageQuery {
     pub to: Option<Point>,
     /// The number of elements at the first point that earlier pages had. Without it, the reader is
     /// taken to know only strings and small hashes, and gets [`Problem::reader_too_old`] for any
-    /// other value. Releases without collections reject it, so send it only after that error.
+    /// other value. A page without it can be copied into an RDB file as it is.
     pub offset: Option<u64>,
 }
 
@@ -165,8 +165,8 @@ pub struct MarkerRequest {
 /// decided, and its `release` receives those of all shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// `None` comes from release 0.3, which can only take part in a barrier that finds none.
-    pub ids: Option<BTreeSet<u64>>,
+    /// The IDs of their attempts.
+    pub ids: BTreeSet<u64>,
 }
 
 /// The response to a shard's `POST /snapshots/{id}/release`.
@@ -177,7 +177,6 @@ pub struct Confirmation {
     /// How long commands were held, in microseconds.
     pub pause_us: u64,
     /// The size of the shard's table files without compressed blocks.
-    #[serde(default)]
     pub table_bytes: u64,
 }
 

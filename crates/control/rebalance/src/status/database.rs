@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A database's settings, and its figures summed over all shards. The optional figures are `None`
-/// while any shard runs a release that does not report them.
+/// A database's settings, and its figures summed over all shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseStatus {
     /// The database number.
@@ -13,13 +12,13 @@ pub struct DatabaseStatus {
     /// The number of those that have a TTL.
     pub expiring_keys: u64,
     /// The uncompressed size of one copy of the keys and values, in bytes.
-    pub bytes: Option<u64>,
+    pub bytes: u64,
     /// The recent rate of commands on its keys, from all routers.
-    pub commands_per_second: Option<u64>,
+    pub commands_per_second: u64,
     /// The keys evicted by the shards' current processes, and by earlier ones that the router saw.
-    pub evicted_keys: Option<u64>,
+    pub evicted_keys: u64,
     /// The recent rate of evictions.
-    pub evictions_per_second: Option<u64>,
+    pub evictions_per_second: u64,
     /// The name of its policy, such as `allkeys-lru` or `noeviction`.
     pub eviction_policy: String,
     /// Whether all of its keys are on one shard.

@@ -6,9 +6,7 @@
 /// Number of high bits of a point stored in a cursor: few enough for every client, and enough that
 /// two keys rarely share them.
 const POINT_BITS: u32 = 40;
-/// The bit that marks the current cursor format. If it is not the highest set bit, the cursor is
-/// from an older release and holds the high 64 bits of a point. One in 16 million old cursors is
-/// mistaken for the current format.
+/// The bit above them, which keeps a cursor from being 0.
 const MARK: u64 = 1 << POINT_BITS;
 
 /// Returns the cursor that resumes a scan at `point`. Cursors never decrease as points increase,
@@ -32,10 +30,6 @@ pub fn parse_cursor(word: &[u8]) -> Option<u128> {
     let text = std::str::from_utf8(word).ok()?;
     let digits = text.bytes().all(|byte| byte.is_ascii_digit()).then_some(text)?;
     let cursor: u64 = digits.parse().ok()?;
-    let is_marked = cursor >> POINT_BITS == 1;
-    Some(if is_marked {
-        u128::from(cursor ^ MARK) << (u128::BITS - POINT_BITS)
-    } else {
-        u128::from(cursor) << 64
-    })
+    // Like Redis, accept any number. The shift drops the mark.
+    Some(u128::from(cursor) << (u128::BITS - POINT_BITS))
 }

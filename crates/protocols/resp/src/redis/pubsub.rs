@@ -111,8 +111,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// Encodes everything but the channel and the payload. Releases up to 0.4 take any tag other
-    /// than 1 for that of a PUBLISH, which is right for keyspace events.
+    /// Encodes everything but the channel and the payload.
     pub fn tag(&self) -> u32 {
         (self.audience.number() << 1) | u32::from(self.is_sharded)
     }
