@@ -319,16 +319,8 @@ impl Executor {
         self.data.writer.last_batch() == self.data.writer.open_batch()
     }
 
-    pub(crate) fn range_table(&self) -> &RangeTable {
-        &self.range_table
-    }
-
     pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
         self.data.writer.store().released_watch()
-    }
-
-    pub(crate) const fn limits(&self) -> &ExecutorLimits {
-        &self.limits
     }
 
     pub(crate) fn watch_view(&self) -> watch::Receiver<PublishedView> {

@@ -38,22 +38,3 @@ async fn a_document_returns_from_a_backup_and_from_an_export() {
     }
     cluster.stop();
 }
-
-#[tokio::test]
-async fn a_cluster_of_version_0_4_refuses_documents_before_any_write() {
-    let source = saved().await;
-    let old = Cluster::start("--shards 1 --max-value-bytes 2000 --cluster-version 0.4");
-    testkit::until("the version is reported", || old.run("status --json").contains("\"Pinned\""));
-    let directory = source.dir.path().display().to_string();
-    let restore = format!("restore {directory}/backups");
-    for command in [&restore, &format!("import {directory}/dump.rdb")] {
-        let output = old.command(command).output().expect("runs");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains("--cluster-version to 0.5"), "{error}");
-        assert_eq!(old.send_commands("DBSIZE"), ":0\r\n");
-    }
-    old.run(&format!("{restore} --only plain"));
-    assert_eq!(old.send_commands("DBSIZE"), ":1\r\n");
-    old.stop();
-    source.stop();
-}

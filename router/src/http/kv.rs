@@ -33,7 +33,7 @@ pub(super) async fn get(
     let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     let (reply, account) = api.execute(DATABASE, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
-    match checked(Value::parse(&reply).map_err(|_| unexpected_reply())?)? {
+    match parse_reply(&reply)? {
         Value::Array(Some(parts)) => {
             let [value, version, ttl_ms] = &parts[..] else { return Err(unexpected_reply()) };
             let value = value.as_bytes().cloned().ok_or_else(unexpected_reply)?;
@@ -163,8 +163,11 @@ fn with<'a>(args: &[&'a [u8]], more: &[&'a [u8]]) -> Vec<&'a [u8]> {
 }
 
 async fn execute(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
-    let reply = api.execute_in(DATABASE, Command::new(args)).await?;
-    match Value::parse(&reply).map_err(|_| unexpected_reply())? {
+    parse_reply(&api.execute_in(DATABASE, Command::new(args)).await?)
+}
+
+fn parse_reply(reply: &bytes::Bytes) -> Result<Value, HttpError> {
+    match Value::parse(reply).map_err(|_| unexpected_reply())? {
         Value::Error(error) => Err(command_error(&String::from_utf8_lossy(&error))),
         reply => Ok(reply),
     }

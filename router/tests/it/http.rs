@@ -154,12 +154,6 @@ fn conditional_writes_apply_only_if_their_preconditions_hold() {
     assert_eq!(delete(&[("If-Match", "*")]), 204);
     assert_eq!(delete(&[("If-Match", "*")]), 404, "preconditions do not apply to a missing key");
     assert_eq!(world.http("PUT", "/kv/a", &[("If-None-Match", "*")], b"x").status, 201);
-    world.shards[0].state().is_old_release = true;
-    assert_eq!(
-        world.http("PUT", "/kv/a", &[], b"xx").status,
-        204,
-        "a PUT must succeed on a shard without the OLD option"
-    );
 }
 
 #[test]

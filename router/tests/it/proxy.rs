@@ -1,6 +1,6 @@
 //! A proxy between the router and a real shard. It forwards one command at a time, and records it.
 //! A test can script what a shard cannot be made to do at an exact moment: cut a connection, hold
-//! commands, stay frozen, or reply like an older release.
+//! commands, or stay frozen.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -47,8 +47,6 @@ pub(crate) struct State {
     pub(crate) is_loading: bool,
     /// While set, the proxy sends `LEAVING` and accepts no connections.
     pub(crate) leaves: bool,
-    /// Simulates an older release that lacks the OLD option of RINGKV.PUT, and compact requests.
-    pub(crate) is_old_release: bool,
     /// Fails every request for receipts.
     pub(crate) loses_receipts: bool,
     /// The commands that the shard has executed, excluding the router's own.

@@ -24,7 +24,7 @@ const COLLECTIONS_FORMAT: u64 = 2;
 /// Adds hashes with field TTLs, and libraries of functions.
 const FIELD_TTL_FORMAT: u64 = 3;
 /// Adds JSON documents.
-pub(crate) const DOCUMENTS_FORMAT: u64 = 4;
+const DOCUMENTS_FORMAT: u64 = 4;
 /// The newest format.
 pub(crate) const FORMAT: u64 = DOCUMENTS_FORMAT;
 /// Enough for 2.5 TiB of keys and values.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use net::ConnectError;
 use net::http::{HttpError, TLS_REQUIRED_TITLE};
-use ring::NeedsVersion;
 use shard_api::Problem;
 
 /// Messages show at most this many bytes of a key.
@@ -117,9 +116,6 @@ pub enum Error {
         /// The cluster's error message.
         reason: String,
     },
-    /// The source has JSON documents, which the cluster's version does not allow.
-    #[error("the source has JSON documents, which are {0}")]
-    DocumentsRefused(NeedsVersion),
     /// The databases that this option selects for an export are empty.
     #[error("{0} selects no keys, so nothing was exported; `ringkv status` lists the databases")]
     NothingSelected(String),

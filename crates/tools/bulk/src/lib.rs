@@ -19,7 +19,6 @@ mod libraries;
 mod marker;
 mod progress;
 mod snapshot;
-mod version;
 mod write;
 
 pub use archive::LogPage;

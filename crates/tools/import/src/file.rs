@@ -120,11 +120,6 @@ async fn check_cluster(
     options: &Options,
     progress: &Progress,
 ) -> Result<(), Error> {
-    if contents.has_documents
-        && let Some(needed) = cluster.version_for_documents().await
-    {
-        return Err(bulk::Error::DocumentsRefused(needed).into());
-    }
     // A file with only database 0 may come from a Redis Cluster.
     if contents.databases().any(|target| options.databases.source(target) != Some(0)) {
         discovery::check(cluster, contents.databases(), progress).await?;

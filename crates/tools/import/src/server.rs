@@ -109,12 +109,6 @@ pub async fn import_server(
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
         let has_json = source.has_json_commands().await?;
-        if has_json
-            && let Some(needed) = cluster.version_for_documents().await
-            && source.has_documents().await?
-        {
-            return Err(bulk::Error::DocumentsRefused(needed).into());
-        }
         if source.is_cluster {
             discovery::check_for_cluster(cluster, progress).await?;
         } else {

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use resp::redis::{DataType, ErrorKind};
+use resp::redis::ErrorKind;
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
@@ -192,30 +192,6 @@ impl Source {
         let reply = self.server(&contact).await?.call(command!["JSON.GET"]).await?;
         let Reply::Error(text) = reply else { return Ok(true) };
         Ok(ErrorKind::of(text) != ErrorKind::UnknownCommand)
-    }
-
-    /// Whether a selected database has a JSON document. If none has, this scans all their keys.
-    pub(crate) async fn has_documents(&mut self) -> Result<bool, Error> {
-        for Server { address, info, .. } in self.status.servers.clone() {
-            let server = self.server(&address).await?;
-            for &database in info.keys.keys() {
-                server.select(database).await?;
-                let mut next = Some(Bytes::from("0"));
-                while let Some(cursor) = next {
-                    let count = BATCH_KEYS.to_string();
-                    let scan =
-                        command!["SCAN", cursor, "COUNT", count, "TYPE", DataType::Json.name()];
-                    let reply = server.call(scan).await?;
-                    // A server without the JSON module may reject the name of the type.
-                    let [Reply::Text(cursor), Reply::Array(keys)] = reply.items() else { break };
-                    if !keys.is_empty() {
-                        return Ok(true);
-                    }
-                    next = (cursor != "0").then(|| cursor.clone());
-                }
-            }
-        }
-        Ok(false)
     }
 
     /// Sends each command to the owner of the key that it is paired with, following redirections.

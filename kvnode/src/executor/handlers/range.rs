@@ -8,7 +8,7 @@ use store::{BatchNo, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError};
 
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
-use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
+use crate::executor::{Executor, NotRun, Transaction};
 
 /// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
 pub(crate) const MAX_CHUNK_RECORDS: usize = 2_048;

@@ -1,6 +1,5 @@
 //! Shell. Runs a connection's commands in order, and queues their replies.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use resp::redis::{ErrorKind, Reply};

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use net::{Refused, Stream, Tls};
 use resp::commands::{Id, lookup};
-use resp::redis::SYNTAX_ERROR;
 use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
 use ring::{Point, RangeSet, RingRange};
 use router_protocol::{BYE, Header, LEAVING, RangeRefusal, Welcome, legacy, read_header};
@@ -130,8 +129,6 @@ impl Connection<'_> {
             self.refuse(&refusal.text_for_router()).await?;
         } else if spec.id == Id::RingkvSettle && proxy.state().loses_receipts {
             self.refuse("ERR the receipts are lost").await?;
-        } else if proxy.state().is_old_release && text.ends_with(" OLD") {
-            self.refuse(SYNTAX_ERROR).await?;
         } else {
             if let Some(header) = header {
                 let _ = self.shard.write_all(&header.encode()).await;

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bulk::{Cluster, Digest, Progress, Write};
-use resp::redis::DataType;
 use resp::{Command, Value};
 use ring::DatabaseSet;
 
 use super::compare::{Differences, Expected, Finding, Piece};
 use super::{RestoreOptions, Run};
 use crate::error::Error;
-use crate::manifest::DOCUMENTS_FORMAT;
 use crate::policy::is_sharp_drop;
 
 /// How far the clock of a shard, which expires keys, may be ahead of the router's.
@@ -63,26 +61,8 @@ pub(super) async fn colocation(
 impl Run<'_> {
     /// Checks before the first write that the cluster suits the selected keys.
     pub(super) async fn check_cluster(&self, max_pause: Duration) -> Result<(), Error> {
-        Box::pin(self.check_documents()).await?;
         let sources = self.backup.manifest.colocated_databases;
         colocation(self.cluster, sources, self.options, max_pause, self.progress).await
-    }
-
-    /// Fails if a selected key is a JSON document, and the cluster's version does not allow those.
-    async fn check_documents(&self) -> Result<(), Error> {
-        if self.backup.manifest.format < DOCUMENTS_FORMAT {
-            return Ok(());
-        }
-        let Some(needed) = self.cluster.version_for_documents().await else { return Ok(()) };
-        let check = async |batch: &[Write]| -> Result<(), Error> {
-            let mut pieces = batch.iter().filter_map(Piece::of);
-            if pieces.any(|piece| piece.entry.value.data_type() == DataType::Json) {
-                return Err(bulk::Error::DocumentsRefused(needed).into());
-            }
-            Ok(())
-        };
-        let read = async |rdb, ()| self.for_each_batch(rdb, &check).await;
-        self.backup.for_each_chunk("checking", self.progress, |(), _| {}, (), read).await
     }
 
     /// Checks that the target databases have exactly the `expected` contents, after all keys have
