@@ -99,7 +99,7 @@ fn all_kinds_of_client_commands_count_towards_a_hot_key() {
     }
     let activity = fixture.sample_at(1, 0).activity;
     assert_eq!(activity.commands_per_second, 100);
-    let databases = fixture.view().databases.unwrap();
+    let databases = fixture.view().databases;
     assert_eq!((databases.len(), databases[&3].commands_per_second), (1, 100));
     let hot = activity.hot_keys.iter().map(|hot| (hot.name.clone(), hot.commands_per_second));
     assert_eq!(hot.collect::<Vec<_>>(), [(KeyName::new(3, b"k"), 100)]);

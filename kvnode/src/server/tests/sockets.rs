@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use resp::Value;
 use store::{Durability, StoreConfig};
 
 use super::{config, frozen, serving, with_server, without};
