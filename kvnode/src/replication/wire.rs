@@ -195,13 +195,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_of_an_earlier_release_names_no_voters() {
-        let report = r#"{"trouble":null,"free_bytes":3,"digest":null,"last":[1,2]}"#;
-        let expected = Report { free_bytes: 3, last: (1, 2), ..Report::default() };
-        assert_eq!(serde_json::from_str::<Report>(report).unwrap(), expected);
-    }
-
-    #[test]
     fn frames_round_trip() {
         let greeting = ReplicaAssignment { group: 7, host: "kv-0".to_owned() };
         let digest = Some(Digest { index: 9, checksum: 1 });

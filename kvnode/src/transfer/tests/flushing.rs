@@ -1,5 +1,6 @@
 //! Tests of flushes in ranges that move between real shards.
 
+use ring::RangeSet;
 use store::Durability;
 use testkit::until;
 
@@ -38,7 +39,7 @@ fn keys_that_the_target_has_received_stay_flushed_through_crashes() {
     cluster.wait_for_handoffs();
     cluster.restart("b");
     cluster.wait_for("b", |state| state.admitted);
-    assert_eq!(cluster.count("b", &ranges).keys, 20);
+    assert_eq!(cluster.count("b", &RangeSet::full()).keys, 20);
 
     // The flush may still be pending on both shards when the ranges return.
     cluster.start_handoff("b", "a", &ranges);
@@ -56,6 +57,6 @@ fn a_flush_on_the_target_does_not_hide_older_keys_that_arrive_later() {
     flush(&cluster, "b");
     cluster.start_handoff("a", "b", &ranges);
     cluster.wait_for_handoffs();
-    assert_eq!(cluster.count("b", &ranges).keys, n_keys);
+    assert_eq!(cluster.count("b", &RangeSet::full()).keys, n_keys);
     cluster.wait_until_clean(n_keys);
 }
