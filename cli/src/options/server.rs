@@ -1,9 +1,9 @@
 //! Pure. The options of `ringkv router` and `ringkv node` that `ringkv local` takes too.
 //!
 //! Those that only routers have are declared in `router_options`. Any other needs a field here and
-//! a heading in `help`. `ringkv local` saves it and passes it on, and it has an environment variable
-//! unless `variables` lists an exception. `None` selects the default. The groups are destructured
-//! without `..`, so that no field can stay unapplied.
+//! a heading in `help`. `ringkv local` saves it and passes it on, and it has an environment
+//! variable unless `variables` lists an exception. `None` selects the default. The groups are
+//! destructured without `..`, so that no field can stay unapplied.
 
 use clap::{Arg, Args};
 use kvnode::LeaseDuration;

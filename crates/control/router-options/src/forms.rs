@@ -50,7 +50,8 @@ macro_rules! declare {
         $name:ident: $type:ty = $default:expr,
     )*) => {
         /// The options that are fields of a KvCluster's `spec.router`.
-        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(schemars::JsonSchema)]
         #[serde(rename_all = "camelCase")]
         pub struct OptionFields {
             $(

@@ -1,8 +1,8 @@
 //! Pure. The options of routers, each declared once.
 //!
 //! An entry gives `ringkv router` and `ringkv local` the flag, its help and its `RINGKV_` variable,
-//! gives cluster.json its field, and gives the router its value. An entry under `kubernetes` is also
-//! a field of `spec.router` and a value of the chart, which the operator passes as the variable.
+//! gives cluster.json its field, and gives the router its value. An entry under `kubernetes` is
+//! also a field of `spec.router` and a value of the chart, and the operator passes it on.
 
 mod forms;
 mod user_limits;

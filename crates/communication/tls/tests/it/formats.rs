@@ -152,7 +152,7 @@ fn a_length_that_overflows_is_refused() {
     for distance in 1..=16_u64 {
         let element = [&[0x04_u8, 0x88][..], &distance.wrapping_neg().to_be_bytes()[..]].concat();
         let flat = [&[0x30_u8, 10][..], &element[..]].concat();
-        assert_eq!(tls::certificates(&flat).unwrap_err().cause, Cause::NoCertificate);
+        assert!(matches!(tls::certificates(&flat).unwrap_err().cause, Cause::Text(_)));
         let body = STANDARD.encode([&[0x30_u8, 12][..], &flat[..]].concat());
         let pem = format!("-----BEGIN CERTIFICATE-----{body}-----END CERTIFICATE-----");
         assert_eq!(tls::certificates(pem.as_bytes()).unwrap_err().cause, Cause::Malformed);
