@@ -124,8 +124,11 @@ async fn follow(
     let mut known = Revision::default();
     let mut request = shard_api::view::watch(0);
     loop {
-        let quotas =
-            quotas::for_shard(&shard.name, &config.database_bytes_max, &metrics.statistics());
+        let quotas = quotas::for_shard(
+            &shard.name,
+            &config.options.max_database_bytes,
+            &metrics.statistics(),
+        );
         let poll = quota::attach(&request, &quotas);
         // The shard replies within a second even if nothing has changed.
         let reply = shard_timeout.run(connection.call(&poll)).await?;
@@ -147,11 +150,7 @@ async fn follow(
             return Err(io::Error::other("a different shard is listening at its address"));
         }
         *has_view = true;
-        request = if new.supports_deltas {
-            shard_api::view::watch_changes(new.view, known.tag())
-        } else {
-            shard_api::view::watch(new.view)
-        };
+        request = shard_api::view::watch_changes(new.view, known.tag());
         let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
         if updates.send(update).await.is_err() {
             return Ok(());

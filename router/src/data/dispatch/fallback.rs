@@ -23,7 +23,7 @@ impl ClientState {
         match split(&spanning.request, hash) {
             // A RENAME in steps is still atomic.
             Some(work @ Work::Task(_)) => self.pipeline.replace_work(position, hash.database, work),
-            Some(work) if self.thread.config.split_multi_key => {
+            Some(work) if self.thread.config.options.split_multi_key => {
                 self.thread.counters.transactions.splits.add(1);
                 self.pipeline.replace_work(position, hash.database, work);
             }

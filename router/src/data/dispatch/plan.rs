@@ -22,7 +22,7 @@ use crate::routing::table::Table;
 pub(super) struct Planner {
     /// The hash function of the client's database.
     pub(super) hash: KeyHash,
-    /// See [`crate::Config::split_multi_key`].
+    /// See [`crate::OptionValues::split_multi_key`].
     pub(super) split_multi_key: bool,
     pub(super) pipeline_order: PipelineOrder,
     pub(super) is_restoring: bool,

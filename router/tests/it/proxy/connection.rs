@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use net::{Refused, Stream, Tls};
 use resp::commands::{Id, lookup};
-use resp::redis::SYNTAX_ERROR;
 use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
 use ring::{Point, RangeSet, RingRange};
 use router_protocol::{BYE, Header, LEAVING, RangeRefusal, Welcome, legacy, read_header};
@@ -132,8 +131,6 @@ impl Connection<'_> {
             // The number below which receipts may be missing, and no receipt.
             self.forward(sent).await?;
             encode::bulk(&mut self.to_router, &u64::MAX.to_be_bytes());
-        } else if proxy.state().is_old_release && text.ends_with(" OLD") {
-            self.refuse(SYNTAX_ERROR).await?;
         } else {
             if let Some(header) = header {
                 let _ = self.shard.write_all(&header.encode()).await;

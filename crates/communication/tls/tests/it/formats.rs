@@ -107,6 +107,8 @@ fn an_unusable_key_is_explained() {
         ([good.key.clone(), openssl.read("root.key")].concat(), "contains several private keys"),
         (good.key[..100].to_vec(), "has a PEM block that is cut off"),
         (STANDARD.encode(&good.key).into(), "is base64 of a PEM file"),
+        ([&b"caf\xe9\n"[..], &good.key].concat(), "cannot be read: it is neither UTF-8 nor"),
+        (good.key.iter().flat_map(|byte| [*byte, 0]).collect(), "cannot be read: it has NUL bytes"),
     ] {
         let broken = Files { key, ..good.clone() };
         assert_starts(&refusal(&broken, Scope::Clients, &[]), &format!("tls.key {expected}"));
@@ -150,7 +152,7 @@ fn a_length_that_overflows_is_refused() {
     for distance in 1..=16_u64 {
         let element = [&[0x04_u8, 0x88][..], &distance.wrapping_neg().to_be_bytes()[..]].concat();
         let flat = [&[0x30_u8, 10][..], &element[..]].concat();
-        assert_eq!(tls::certificates(&flat).unwrap_err().cause, Cause::NoCertificate);
+        assert!(matches!(tls::certificates(&flat).unwrap_err().cause, Cause::Text(_)));
         let body = STANDARD.encode([&[0x30_u8, 12][..], &flat[..]].concat());
         let pem = format!("-----BEGIN CERTIFICATE-----{body}-----END CERTIFICATE-----");
         assert_eq!(tls::certificates(pem.as_bytes()).unwrap_err().cause, Cause::Malformed);
