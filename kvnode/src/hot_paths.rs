@@ -15,7 +15,7 @@ use receipts::{Acknowledgement, SessionId};
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
 use ring::{ClusterVersion, HashTags, Point, RingRange};
-use router_protocol::{Caller, HEADER_BYTES, Header};
+use router_protocol::{HEADER_BYTES, Header, RequestContext};
 use shard_api::RangeClaim;
 use shell::clock::Clock;
 use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
@@ -99,7 +99,7 @@ impl BenchShard {
     #[must_use]
     pub fn header_of(command: &Command) -> [u8; HEADER_BYTES] {
         let point = range_table().key_hash(0).point(command.arg(1).unwrap_or_default());
-        Header { point, is_key_point: true, ..Header::new(0, Caller::default()) }.encode()
+        Header { point, is_key_point: true, ..Header::new(RequestContext::anonymous(0)) }.encode()
     }
 
     /// Like [`Self::run`], but first decodes the command's header.

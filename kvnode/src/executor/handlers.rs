@@ -29,8 +29,8 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::{Feature, KeyHash, Point};
-use router_protocol::{Caller, Header, RangeRefusal, alone, legacy, routing_key};
-use runner::{Call, Requester};
+use router_protocol::{Header, RangeRefusal, RequestContext, alone, legacy, routing_key};
+use runner::Call;
 use store::RecordKey;
 
 use super::eviction::check_room;
@@ -91,7 +91,7 @@ impl Executor {
             Ok(recording) => recording,
             Err(outcome) => return outcome,
         };
-        let outcome = self.timed(invocation.requester, spec, command, |this| {
+        let outcome = self.timed(&invocation.context, spec, command, |this| {
             this.run(session, invocation, command, spec, server_info)
         });
         let outcome =
@@ -135,12 +135,12 @@ impl Executor {
                 Id::SlowLog => SlowLog::default().execute(command),
                 id => {
                     let mut info = self.add_shard_info(server_info());
-                    info.database = invocation.database;
+                    info.database = invocation.context.database;
                     execute_server_command(id, command, &info)
                 }
             }),
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
-            Kind::PubSub => self.run_pubsub(session, invocation.databases, command, spec),
+            Kind::PubSub => self.run_pubsub(session, &invocation.context, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),
         }
     }
@@ -163,14 +163,12 @@ impl Executor {
         } else {
             Reach::Slot
         };
-        let Some(header @ &Header { database, caller, client, .. }) = header else {
-            let plain = Invocation::new(session.client.database(), prefetch);
-            return Invocation { reach, is_no_touch: session.client.is_no_touch(id), ..plain };
+        let of_session = || RequestContext {
+            is_no_touch: session.client.is_no_touch(id),
+            ..RequestContext::anonymous(session.client.database())
         };
-        let Caller { user, databases, is_no_touch } = caller;
-        let requester = Requester { user, client };
-        let origin = header.origin();
-        Invocation { database, prefetch, reach, origin, requester, is_no_touch, databases }
+        let context = header.map_or_else(of_session, |header| header.context);
+        Invocation { context, prefetch, reach }
     }
 
     /// Like [`Self::resolve_not_run`], for a request that its router may rerun as a transaction.
@@ -184,7 +182,7 @@ impl Executor {
     ) -> CommandOutcome {
         let slot = || {
             let key = routing_key(command).unwrap_or_default();
-            self.range_table.key_hash(invocation.database).point(&key).slot()
+            self.range_table.key_hash(invocation.context.database).point(&key).slot()
         };
         let reason = match (invocation.reach, reason) {
             (
@@ -236,7 +234,7 @@ impl Executor {
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
         self.check_admission(session)?;
-        let hash = self.range_table.key_hash(invocation.database);
+        let hash = self.range_table.key_hash(invocation.context.database);
         if spec.id == Id::Get
             && let Some(key) = self.upcoming.take(hash, command.arg(1).unwrap_or_default())
         {
@@ -247,8 +245,8 @@ impl Executor {
             invocation.reach.collect_keys(command, spec, hash, keys)?;
         }
         let keys = keys.as_slice();
-        self.check_keys(session, invocation.database, command, spec, keys)?;
-        let limits = self.limits_of(session, invocation.databases, spec.id, command);
+        self.check_keys(session, invocation.context.database, command, spec, keys)?;
+        let limits = self.limits_of(session, spec.id, command);
         // Such a write may remove what it returns, as GETDEL does.
         let returns_data = spec.kind == Kind::Write && !spec.has_short_reply(command);
         let effects =
@@ -273,7 +271,7 @@ impl Executor {
             && error.aborts()
         {
             let (supervisor, commands) = (&self.metrics.supervisor, std::slice::from_ref(command));
-            supervisor.record_abort(invocation.requester, commands, &error.to_string());
+            supervisor.record_abort(invocation.context, commands, &error.to_string());
         }
         Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))
     }

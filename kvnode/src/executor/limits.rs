@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use commands::{CommandError, Session};
-use resp::redis::{OwnDatabases, Reply};
+use resp::redis::Reply;
 
 use crate::Config;
 
@@ -58,9 +58,8 @@ impl ExecutorLimits {
 
     /// The limits that apply to each request.
     #[inline]
-    pub(crate) const fn per_request(&self, databases: Option<OwnDatabases>) -> runner::Limits {
+    pub(crate) const fn per_request(&self) -> runner::Limits {
         runner::Limits {
-            databases,
             has_documents: true,
             allows_prefix: true,
             max_value_bytes: self.max_value_bytes,
@@ -73,15 +72,11 @@ impl ExecutorLimits {
 
     /// The limits of the request that is running in `session`.
     #[inline]
-    pub(crate) fn for_session(
-        &self,
-        session: &Session,
-        databases: Option<OwnDatabases>,
-    ) -> runner::Limits {
+    pub(crate) fn for_session(&self, session: &Session) -> runner::Limits {
         runner::Limits {
             has_documents: session.has_documents(),
             max_reply_bytes: self.max_reply_bytes.min(session.max_reply_bytes),
-            ..self.per_request(databases)
+            ..self.per_request()
         }
     }
 }

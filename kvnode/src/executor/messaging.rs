@@ -10,12 +10,12 @@ pub(super) mod waiters;
 use commands::{CommandError, Session, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{Awaited, Namespace, OwnDatabases, Reply, Subscriptions};
+use resp::redis::{Awaited, Namespace, Reply, Subscriptions};
 use ring::{Feature, RingRange};
-use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
 use router_protocol::settings::{Bits, DocumentSetting, NotificationSetting, Setting};
+use router_protocol::{RangeRefusal, RequestContext};
 use runner::Limits;
 use shell::clock::since_boot;
 use store::{BatchNo, MetaKey, ReadMode, RecordKey, Store, Writer};
@@ -43,7 +43,7 @@ impl Executor {
     pub(super) fn run_pubsub(
         &mut self,
         session: &Session,
-        databases: Option<OwnDatabases>,
+        context: &RequestContext,
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
@@ -58,8 +58,9 @@ impl Executor {
         if spec.publishes() && self.data.journal.is_active() {
             self.check_backlog()?;
         }
-        let limits = self.limits.per_request(databases);
-        let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, limits);
+        let limits = self.limits.per_request();
+        let reply =
+            stage(spec.id, command, context, &mut self.data.broker, &self.range_table, limits);
         let mut batch = 0;
         if self.data.broker.has_staged() && self.would_be_repeated(session) {
             self.data.writer.note_effect();
@@ -195,7 +196,7 @@ impl Executor {
             }
             Request::Listen(worker) => broker.relay.workers.insert(feed, worker),
             Request::Relay { to, payload } => {
-                broker.send_all(broker.relay.forward(feed, to, payload));
+                broker.send_all(broker.relay.forward(feed, to, payload, self.range_table.version));
             }
             Request::Track(prefixes) => self.data.trackers.track(feed, prefixes),
             Request::Notifications(setting) => self.adopt_notifications(feed, setting),
@@ -258,6 +259,7 @@ pub(super) fn stored_setting<T: Bits + Default>(store: &Store, key: MetaKey) -> 
 pub(super) fn stage(
     id: Id,
     command: &Command,
+    context: &RequestContext,
     broker: &mut Broker,
     range_table: &RangeTable,
     limits: Limits,
@@ -274,9 +276,12 @@ pub(super) fn stage(
         return Err(NotRun::Refused(moved));
     }
     Ok(match id {
-        Id::PubSub => broker.inspect(command, limits.databases)?,
-        _ => {
-            broker.execute(id, command, Namespace::of(limits.databases), limits.max_atomic_bytes)?
-        }
+        Id::PubSub => broker.inspect(command, context.databases)?,
+        _ => broker.execute(
+            id,
+            command,
+            Namespace::of(context.databases),
+            limits.max_atomic_bytes,
+        )?,
     })
 }

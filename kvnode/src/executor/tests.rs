@@ -39,7 +39,7 @@ use prometheus_client::registry::Registry;
 use resp::Command;
 use resp::redis::{Reply, ServerInfo};
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
-use router_protocol::{Caller, Header, Version, exec};
+use router_protocol::{Header, RequestContext, Version, exec};
 use shard_api::RangeClaim;
 use shell::clock::TestClock;
 use store::{Durability, Record, Store, StoreConfig};

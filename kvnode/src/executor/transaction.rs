@@ -26,6 +26,7 @@ use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Message, Reply};
 use ring::{ClusterVersion, Point, RangeSet};
+use router_protocol::RequestContext;
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use runner::{Call, DISK_FULL, Limits, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
@@ -34,6 +35,7 @@ use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
+use transactions::Origins;
 
 use super::messaging::broker::Broker;
 use super::messaging::journal::Journal;
@@ -132,10 +134,10 @@ pub(super) struct Transaction<'a> {
     counts_hits: bool,
     /// What the current writes change.
     change: Change,
-    /// The ID of the client that must not be told of these writes, or 0.
-    pub(super) origin: u64,
-    /// Whether only TOUCH counts as an access for eviction.
-    pub(super) is_no_touch: bool,
+    /// That of the client's request. It is anonymous for the shard's own work, and for a step.
+    pub(super) context: RequestContext,
+    /// For a step of a transaction across shards, which has the writes of many clients.
+    pub(super) origins: Option<&'a Origins>,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
@@ -190,8 +192,8 @@ impl<'a> Transaction<'a> {
             captures,
             counts_hits: false,
             change: Change::Content,
-            origin: 0,
-            is_no_touch: false,
+            context: RequestContext::anonymous(0),
+            origins: None,
             now_ms,
             depends_on: 0,
             sets_relative_ttl: false,
@@ -231,7 +233,7 @@ impl<'a> Transaction<'a> {
         if matches!(spec.id, Id::RingkvInsert | Id::RingkvLoad | Id::Restore) {
             self.data.evictor.record_bulk_load(self.now_ms);
         }
-        let touches = if self.is_no_touch { spec.id == Id::Touch } else { spec.touches_keys() };
+        let touches = self.context.touches_keys(spec);
         // A command that is rehearsed or abandoned will run again.
         if self.on_cold != OnCold::Fail && self.cold_reads.is_empty() && touches {
             keys.iter().for_each(|key| self.data.evictor.touch(key, self.now_ms));
@@ -454,7 +456,8 @@ impl<'a> Transaction<'a> {
         }
         if change == Change::Content {
             self.data.watched_streams.changed(key);
-            self.data.trackers.on_write(key, self.origin);
+            let origin = || self.origins.map_or(self.context.origin(), |it| it.of(key.point()));
+            self.data.trackers.on_write(key, origin);
         }
         self.data.has_written = true;
         if change != Change::Deliveries {

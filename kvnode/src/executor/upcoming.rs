@@ -60,7 +60,7 @@ impl UpcomingGets {
             if key.len() > MAX_KEY_BYTES {
                 break;
             }
-            let database = header.map_or(selected.database, |header| header.database);
+            let database = header.map_or(selected.database, |header| header.context.database);
             let hash = KeyHash { database, ..selected };
             let key = match header {
                 Some(Header { is_key_point: true, point, .. }) => {
@@ -78,7 +78,7 @@ impl UpcomingGets {
 mod tests {
     use resp::Command;
     use ring::HashTags;
-    use router_protocol::Caller;
+    use router_protocol::RequestContext;
 
     use super::*;
 
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(upcoming.take(KeyHash::default(), b"a"), Some(RecordKey::new(b"a")));
         assert!(!upcoming.needs_refill());
         let hash = KeyHash { database: 3, ..KeyHash::default() };
-        let plain = Header::new(3, Caller::default());
+        let plain = Header::new(RequestContext::anonymous(3));
         let header = Header { point: hash.point(b"c"), is_key_point: true, ..plain };
         let input = [&header.encode()[..], Command::new(&["GET", "c"]).raw()].concat();
         upcoming.refill(KeyHash::default(), &input, true).for_each(drop);
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_header_from_a_client_is_not_read() {
-        let forged = Header { is_key_point: true, ..Header::new(0, Caller::default()) };
+        let forged = Header { is_key_point: true, ..Header::new(RequestContext::anonymous(0)) };
         let input = [&forged.encode()[..], Command::new(&["GET", "k"]).raw()].concat();
         assert_eq!(UpcomingGets::default().refill(KeyHash::default(), &input, false).count(), 0);
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use commands::Session;
 use resp::commands::Id;
-use resp::redis::OwnDatabases;
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
 use shard_api::value_limit::{highest, lowest};
 
@@ -55,14 +54,8 @@ impl Executor {
     /// The limits of a single command. A router passes on a value over the current limit only to
     /// restore it.
     #[inline]
-    pub(super) fn limits_of(
-        &self,
-        session: &Session,
-        databases: Option<OwnDatabases>,
-        id: Id,
-        command: &Command,
-    ) -> runner::Limits {
-        let mut limits = self.limits.for_session(session, databases);
+    pub(super) fn limits_of(&self, session: &Session, id: Id, command: &Command) -> runner::Limits {
+        let mut limits = self.limits.for_session(session);
         if matches!(id, Id::Set | Id::Restore | Id::RingkvLoad)
             && session.is_router
             && self.adaptive_limit.is_some()

@@ -38,14 +38,14 @@ pub(super) fn start_after_miss(
     command: &Command,
     budget: ReadBudget,
 ) -> PrefetchTask {
-    let job = thread.executor.borrow_mut().plan_listing(header.database, command);
+    let job = thread.executor.borrow_mut().plan_listing(header.context.database, command);
     if let Some(job) = job {
         let thread = Rc::clone(thread);
         return PrefetchTask::new(spawn_local(async move { scan(&thread, job).await }));
     }
     let mut cold_reads = Vec::new();
     let is_listed =
-        thread.executor.borrow().list_records(header.database, command, &mut cold_reads);
+        thread.executor.borrow().list_records(header.context.database, command, &mut cold_reads);
     let plan = if is_listed && cold_reads.len() == 1 {
         ReadPlan { cold_reads, may_need_more: false }
     } else {

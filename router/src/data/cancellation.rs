@@ -1,13 +1,14 @@
 //! Shell. Stops scripts, and the queued requests of clients, wherever they run (ADR 64).
 
 use futures_util::future::join_all;
+use ring::Feature;
 use router_protocol::workload::Cancellation;
 use shard_api::ShardClient;
 use tokio::task::spawn_local;
 
 use crate::Config;
 use crate::data::thread::Thread;
-use crate::peers::message::Response;
+use crate::peers::message::{Request, Response};
 use crate::routing::table::Table;
 
 /// Tells every shard, and counts the scripts that they have aborted.
@@ -30,6 +31,10 @@ pub(super) fn cancel_on_shards(
 /// Keeps the requests of this router's clients from starting, as far as it is not too late.
 pub(super) fn cancel_clients(clients: Vec<u64>, table: &Table, thread: &Thread) {
     if !clients.is_empty() {
+        if thread.allows(Feature::RequestContext) {
+            // Their requests may have been forwarded.
+            spawn_local(thread.request(Request::CancelClients(clients.clone())));
+        }
         let work = Cancellation::Clients(clients);
         thread.router.supervisor.cancel(&work);
         spawn_local(cancel_on_shards(work, table, &thread.config));

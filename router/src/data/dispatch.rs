@@ -9,7 +9,7 @@ use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, lookup};
 use resp::redis::{Blocking, DATABASES, Reply, Transaction, is_answered_by_router, is_json_name};
 use resp::{Command, Decoded, Protocol, Value, encode};
 use ring::{KeyHash, Point};
-use router_protocol::{Caller, MARKER_DATABASE};
+use router_protocol::{MARKER_DATABASE, RequestContext};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
@@ -396,23 +396,27 @@ impl ClientState {
             len = spanning.memory_bytes();
             self.retry.start_collecting();
         }
-        let caller = Caller {
+        let tracking = self.tracking.as_deref();
+        let context = RequestContext {
+            database,
             user: self.session.user_id(),
+            client: self.session.id(),
             databases: self.thread.databases_of(&self.session),
             is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
+            is_no_loop: tracking.is_some_and(|tracking| tracking.is_no_loop),
+            is_tracked: tracking.is_some_and(|tracking| tracking.is_caching),
         };
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let is_clients = self.session.database() < DATABASES;
         if is_clients {
-            self.thread.user_meter.count_command(caller.user, &self.thread.counters.users);
+            self.thread.user_meter.count_command(context.user, &self.thread.counters.users);
         }
         let command = command.filter(|_| is_clients);
         let read_at_micros = self.thread.stall_clock.elapsed_micros();
         let timing = Timing { command, read_at_micros, execution_micros: 0 };
-        self.pipeline.push(self.session.protocol(), (database, caller), len, work, timing);
+        self.pipeline.push(self.session.protocol(), context, len, work, timing);
         self.activity.record_command(command);
         if self.thread.config.pipeline_order == PipelineOrder::Strict
-            || self.tracking.is_some()
             || self.reply_mode != ReplyMode::On
         {
             self.apply_modes();
@@ -426,7 +430,7 @@ impl ClientState {
         }
     }
 
-    /// Applies the order, the tracking and the reply mode of the connection to its newest command.
+    /// Applies the order and the reply mode of the connection to its newest command.
     fn apply_modes(&mut self) {
         let is_internal = self.is_internal();
         let is_pipelined = self.pipeline.len() > 1 || self.connection.has_more_commands();
@@ -434,10 +438,6 @@ impl ClientState {
         // Confirmations are messages, not replies.
         entry.drops_reply = self.reply_mode.drops_next()
             && !matches!(entry.work.pending_action(), Some(Action::Subscription(..)));
-        entry.is_tracked = self.tracking.as_ref().is_some_and(|tracking| tracking.is_caching);
-        entry.is_no_loop = self.tracking.as_ref().is_some_and(|tracking| tracking.is_no_loop)
-            && entry.writes()
-            && !matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
         // Imports, restores and the router's own commands need no order between keys.
         entry.is_strict = self.thread.config.pipeline_order == PipelineOrder::Strict
             && !is_internal

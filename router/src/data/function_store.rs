@@ -8,8 +8,8 @@ use futures_util::future::join;
 use planted::Bug;
 use resp::redis::{Catalog, Library, Reply};
 use resp::{Command, Protocol, Value};
-use router_protocol::Caller;
 use router_protocol::FUNCTIONS_KEY;
+use router_protocol::RequestContext;
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
@@ -33,13 +33,17 @@ const UNREADABLE: &str = "ERR this router cannot read the stored libraries; upgr
 
 /// Executes a FUNCTION command in a task of its own, which delivers the reply to the client.
 /// Without a command, the task only makes the router's catalog valid for the client's request.
-pub(crate) fn spawn(command: Option<(Command, Caller)>, to: Destination, worker: Rc<Worker>) {
+pub(crate) fn spawn(
+    command: Option<(Command, RequestContext)>,
+    to: Destination,
+    worker: Rc<Worker>,
+) {
     spawn_local(async move {
         // Holds the memory for the reply until the client has been charged for it.
         let mut account = worker.thread.router.budget.account();
         let result = match command {
-            Some((command, caller)) => {
-                Box::pin(execute(&command, caller, &mut account, &worker)).await
+            Some((command, context)) => {
+                Box::pin(execute(&command, context, &mut account, &worker)).await
             }
             None => refresh(Instant::now(), &worker).await.map(|()| Reply::Ok),
         };
@@ -57,11 +61,11 @@ pub(crate) fn spawn(command: Option<(Command, Caller)>, to: Destination, worker:
 
 async fn execute(
     command: &Command,
-    caller: Caller,
+    context: RequestContext,
     account: &mut Account,
     worker: &Rc<Worker>,
 ) -> Result<Reply, String> {
-    match FunctionCommand::parse(command, caller.databases.is_some())? {
+    match FunctionCommand::parse(command, context.databases.is_some())? {
         FunctionCommand::Local(reply) => Ok(reply),
         FunctionCommand::Query(query) => {
             refresh(Instant::now(), worker).await?;

@@ -66,6 +66,9 @@ fn execute(request: &Request, worker: &Worker) -> Response {
         Request::KillScripts { user } => {
             Response::count(thread.router.supervisor.cancel(&Cancellation::Scripts { user: *user }))
         }
+        Request::CancelClients(clients) => Response::count(
+            thread.router.supervisor.cancel(&Cancellation::Clients(clients.clone())),
+        ),
         Request::FlushScripts => {
             thread.scripts.flush();
             Response::default()

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use resp::redis::OwnDatabases;
 use ring::{KeyHash, Point};
+use router_protocol::RequestContext;
 use runner::{Body, Hints, Limits, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::RecordKey;
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use transactions::Priority;
-use transactions::forwarding::Ledger;
+use transactions::forwarding::{Executed, Ledger};
 
 use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::{Behavior, Fingerprint};
@@ -56,7 +56,6 @@ pub(crate) type Track = Box<dyn Fn(&[u8])>;
 
 /// A request that needs a transaction.
 pub(crate) struct Submission {
-    pub(crate) client_id: u64,
     pub(crate) request: Arc<Request>,
     pub(crate) to: Destination,
     pub(crate) track: Option<Track>,
@@ -127,16 +126,11 @@ impl Transactions {
         })
     }
 
-    /// Parses a request for the database of `hash`, under this router's limits.
-    pub(crate) fn request(
-        &self,
-        hash: KeyHash,
-        body: Body,
-        databases: Option<OwnDatabases>,
-    ) -> Request {
+    /// Parses a request for the database of `context`, under this router's limits.
+    pub(crate) fn request(&self, context: RequestContext, hash: KeyHash, body: Body) -> Request {
         let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
         let has_documents = self.thread.router.documents.is_on();
-        let mut request = Request::new(hash, body, Limits { databases, has_documents, ..limits });
+        let mut request = Request::new(context, hash, body, Limits { has_documents, ..limits });
         request.cluster_version = self.thread.version.get();
         let size_limits = &self.thread.config.database_bytes_max;
         if !size_limits.is_empty() && self.thread.allows(ring::Feature::Isolation) {
@@ -148,14 +142,14 @@ impl Transactions {
 
     /// Queues a request. Those of one client take effect in the order of their submission.
     pub(crate) fn submit(&self, submission: Submission) {
-        let Submission { client_id, request, to, track } = submission;
+        let Submission { request, to, track } = submission;
         let mut job = Job::new(request, Origin::Client(to));
         let request = &job.request;
         job.track = track;
         job.spans_shards = request.has_script() && self.leaves_slot(request);
         job.may_be_forwarded = request.is_self_contained()
             && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES;
-        self.enqueue(client_id, job);
+        self.enqueue(request.context().client, job);
     }
 
     /// Whether a request with a script is known to use several slots.
@@ -267,7 +261,7 @@ impl Transactions {
                 Completion::TooLarge(_) | Completion::Returned => true,
             };
             served.push((entry.client, client, replans));
-            (entry.job.origin, completion)
+            (entry.job, completion)
         }));
         for (id, client, replans) in served {
             let must_stop = |client: Rc<Client>| {
@@ -275,23 +269,28 @@ impl Transactions {
             };
             if replans || client.is_some_and(must_stop) {
                 let later = self.scheduler.borrow_mut().cancel(id);
-                self.pass_on(later.into_iter().map(|it| (it.job.origin, Completion::Returned)));
+                self.pass_on(later.into_iter().map(|it| (it.job, Completion::Returned)));
             }
         }
     }
 
-    fn pass_on(&self, completions: impl IntoIterator<Item = (Origin, Completion)>) {
+    /// Delivers each completion together with its cost, which only the client's own worker records.
+    fn pass_on(&self, completions: impl IntoIterator<Item = (Job, Completion)>) {
         let mut to_flush = Vec::new();
-        for (origin, completion) in completions {
+        for (Job { origin, request, .. }, completion) in completions {
+            let cost = request.execution_time();
             if let Completion::Failed(_) = completion {
                 self.thread.counters.transactions.failures.add(1);
             }
             match (origin, completion) {
                 (Origin::Client(to), completion) => {
+                    if !cost.is_zero() || !matches!(completion, Completion::Returned) {
+                        to.client.record_execution(to.sequence, cost, cost);
+                    }
                     to_flush.extend((self.deliver)(&to, completion).then_some(to.client));
                 }
                 (Origin::Worker(run), Completion::Ran(reply) | Completion::Failed(reply)) => {
-                    self.complete_forwarded(run, Some(reply));
+                    self.complete_forwarded(run, Some(Executed { reply, cost }));
                 }
                 (Origin::Worker(run), _) => self.complete_forwarded(run, None),
             }

@@ -11,7 +11,7 @@ use renaming::Rename;
 use resp::redis::{DiscoveryMode, InfoFields, Sampler, ServerInfo, TopicKind};
 use resp::{Command, Value};
 use ring::{ClusterVersion, Feature, Point, RangeSet, RingRange};
-use router_protocol::Caller;
+use router_protocol::RequestContext;
 use shard_api::Users;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ pub(crate) struct ResolvedOwner {
 /// steps to the worker as a client does.
 pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
 /// Likewise starts a FUNCTION command, or without one a read of the catalog of functions.
-pub(crate) type SpawnCatalogTask = fn(Option<(Command, Caller)>, Destination, Rc<Worker>);
+pub(crate) type SpawnCatalogTask = fn(Option<(Command, RequestContext)>, Destination, Rc<Worker>);
 /// Likewise executes a command in the marker database.
 pub(crate) type CallMarker = fn(Command, &Rc<Worker>) -> MarkerReply<'_>;
 pub(crate) type MarkerReply<'a> = LocalBoxFuture<'a, Result<Value, String>>;

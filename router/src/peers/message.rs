@@ -27,6 +27,8 @@ pub(crate) enum Request {
     Monitor { client: u64 },
     /// Aborts and counts the long scripts of transactions, or only those of one user.
     KillScripts { user: Option<u32> },
+    /// Stops the forwarded requests of these clients. It needs cluster version 0.6.
+    CancelClients(Vec<u64>),
     /// Empties the script cache.
     FlushScripts,
     /// Sets `slowlog-log-slower-than`, in microseconds.
@@ -59,6 +61,7 @@ impl Request {
         let content_bytes = match self {
             Self::Deliver { message, .. } => message.n_bytes(),
             Self::List(filter) | Self::Kill { filter, .. } => filter.n_bytes(),
+            Self::CancelClients(clients) => size_of_val(clients.as_slice()),
             _ => 0,
         };
         REQUEST_OVERHEAD_BYTES + content_bytes

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ring::ClusterVersion;
 use router::{Config, Router};
 use router_protocol::{Hello, Version};
 use store::RecordKey;
@@ -192,7 +193,7 @@ impl Rival {
             max_bytes: 0,
             options: LockOptions { candidate: Some(candidate), ..LockOptions::default() },
         };
-        self.connection.send_raw(&lock.encode(TransactionId(self.n_locks)));
+        self.connection.send_raw(&lock.encode(TransactionId(self.n_locks), ClusterVersion::NEWEST));
         self.connection.value();
     }
 }

@@ -37,22 +37,32 @@ impl World {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Response {
-        let mut stream = testkit::connect(self.router.http_address.port()).expect("a connection");
-        let length = body.len().to_string();
-        let usual = [("Host", "router"), ("Connection", "close"), ("Content-Length", &length)];
-        let headers =
-            usual.iter().chain(headers).map(|(name, value)| format!("{name}: {value}\r\n"));
-        let head = format!("{method} {path} HTTP/1.1\r\n{}\r\n", headers.collect::<String>());
-        stream.write_all(head.as_bytes()).expect("the head is read");
-        // The router may respond before it has read an oversized body.
-        let _ = stream.write_all(body);
-        let mut response = Vec::new();
-        let _ = stream.read_to_end(&mut response);
-        let response = String::from_utf8_lossy(&response);
-        let (head, body) = response.split_once("\r\n\r\n").expect("a head");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Response { status: status.expect("a status"), head: head.to_owned(), body: body.to_owned() }
+        request(&self.router, method, path, headers, body)
     }
+}
+
+/// Like [`World::http`], for any router.
+pub(crate) fn request(
+    router: &router::Router,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Response {
+    let mut stream = testkit::connect(router.http_address.port()).expect("a connection");
+    let length = body.len().to_string();
+    let usual = [("Host", "router"), ("Connection", "close"), ("Content-Length", &length)];
+    let headers = usual.iter().chain(headers).map(|(name, value)| format!("{name}: {value}\r\n"));
+    let head = format!("{method} {path} HTTP/1.1\r\n{}\r\n", headers.collect::<String>());
+    stream.write_all(head.as_bytes()).expect("the head is read");
+    // The router may respond before it has read an oversized body.
+    let _ = stream.write_all(body);
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8_lossy(&response);
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+    Response { status: status.expect("a status"), head: head.to_owned(), body: body.to_owned() }
 }
 
 /// The ETag for the key's current version, which is read over RESP.

@@ -16,6 +16,7 @@ mod browser;
 mod client_limits;
 mod console;
 mod contention;
+mod contexts;
 mod databases;
 mod diagnostics;
 mod discovery;

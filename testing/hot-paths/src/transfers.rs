@@ -12,6 +12,7 @@ use kvnode::hot_paths::BenchShard;
 use resp::redis::Transaction;
 use resp::{Command, Value};
 use ring::{HashTags, KeyHash, Point};
+use router_protocol::RequestContext;
 use runner::{
     Body, Budget, Exchange, Hints, Limits, Progress, Rehearsal, Request, Responses, Scripts,
 };
@@ -26,7 +27,6 @@ const ACCOUNTS: [&str; 2] = ["account:1", "account:2"];
 const MAX_BYTES: usize = 1 << 24;
 const BUDGET: Budget = Budget { max_fetched_bytes: MAX_BYTES, max_written_bytes: MAX_BYTES };
 const LIMITS: Limits = Limits {
-    databases: None,
     has_documents: true,
     allows_prefix: true,
     max_value_bytes: MAX_BYTES,
@@ -126,7 +126,8 @@ impl Router {
     fn transfer(&mut self, mut send: impl FnMut(usize, Bytes) -> Bytes) {
         let mut ask = |shard, frame| Response::decode(&send(shard, frame)).expect("a response");
         let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
-        let request = Arc::new(Request::new(hash, self.body.clone(), LIMITS));
+        let request =
+            Arc::new(Request::new(RequestContext::anonymous(0), hash, self.body.clone(), LIMITS));
         let (mut rehearsal, needs) = Rehearsal::start(vec![request], BUDGET, 0, 0, &self.hints);
         let mut parts = Vec::new();
         let mut responses = Responses::default();
@@ -143,7 +144,9 @@ impl Router {
                 max_bytes: MAX_BYTES,
                 options: LockOptions::default(),
             };
-            let Response::Granted(grant) = ask(shard, lock.encode(ID)) else {
+            let Response::Granted(grant) =
+                ask(shard, lock.encode(ID, ring::ClusterVersion::NEWEST))
+            else {
                 unreachable!("nothing competes for the locks");
             };
             parts.push(Part {
@@ -165,11 +168,13 @@ impl Router {
         for (key, write, _) in finished.writes {
             parts[owner(key.point())].writes.push((key, write));
         }
-        let mut commit = Commit::<usize, ()>::new(parts, finished.messages);
+        let mut commit = Commit::<usize, ()>::new(parts, finished.messages, finished.origins);
         while let round = commit.requests(owner)
             && !round.is_empty()
         {
-            let responses = round.iter().map(|(shard, step)| Ok(ask(*shard, step.encode(ID))));
+            let responses = round.iter().map(|(shard, step)| {
+                Ok(ask(*shard, step.encode(ID, ring::ClusterVersion::NEWEST)))
+            });
             commit.advance(responses.collect());
         }
     }

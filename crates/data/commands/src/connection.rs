@@ -10,7 +10,7 @@ use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
-use router_protocol::{Caller, Header, Version};
+use router_protocol::{Header, RequestContext, Version};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
 /// in which a command waits for a lock takes one.
@@ -99,7 +99,7 @@ impl Session {
     /// A request's header, or else one for the database that the connection has selected.
     #[inline]
     pub fn header_or_default(&self, header: Option<Header>) -> Header {
-        header.unwrap_or_else(|| Header::new(self.client.database(), Caller::default()))
+        header.unwrap_or_else(|| Header::new(RequestContext::anonymous(self.client.database())))
     }
 
     /// Marks the peer as an authenticated router of this cluster.

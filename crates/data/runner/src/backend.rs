@@ -7,6 +7,7 @@ use resp::Command;
 use resp::commands::Id;
 use resp::redis::Reply;
 use ring::KeyHash;
+use router_protocol::RequestContext;
 use store::RecordKey;
 
 use crate::call::Call;
@@ -16,6 +17,8 @@ use crate::limits::Limits;
 /// Executes the commands of one request, and stages their writes and messages. These must be
 /// dropped if the request ends with an error that [aborts](CommandError::aborts).
 pub trait Backend {
+    /// Who has sent the request, and with which settings.
+    fn context(&self) -> &RequestContext;
     /// The hash function of the selected database.
     fn hash(&self) -> KeyHash;
     /// Selects the database of the later commands. The user's rights must have been checked.

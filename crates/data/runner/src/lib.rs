@@ -30,5 +30,5 @@ pub use rehearsal::{
 };
 pub use request::{Body, FullDatabase, Request};
 pub use script::Scripts;
-pub use supervisor::{Requester, Supervisor};
+pub use supervisor::Supervisor;
 pub use time_limit::TimeLimit;

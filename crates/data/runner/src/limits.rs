@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use commands::CommandError;
-use resp::redis::OwnDatabases;
 
 /// The error for a write that its shard has no room for.
 pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -23,8 +22,6 @@ pub struct Limits {
     pub max_atomic_bytes: usize,
     /// The limit on CPU time.
     pub max_transaction_time: Duration,
-    /// The databases to which the request's user is confined.
-    pub databases: Option<OwnDatabases>,
     /// Whether the JSON commands exist.
     pub has_documents: bool,
     /// See [`commands::Context::allows_prefix`].

@@ -26,13 +26,12 @@ use std::time::Duration;
 
 use commands::{CommandError, Growth};
 use planted::Bug;
-use resp::Command;
 use resp::redis::Reply;
 use ring::Point;
 use shell::clock::{since_boot, thread_time};
 use shell::rng::SplitMix64;
 use store::RecordKey;
-use transactions::{Extent, Write};
+use transactions::{Extent, Origins, PubSubCommand, Write};
 
 use crate::exec::exec_abort_reply;
 use crate::request::{Body, Request};
@@ -99,8 +98,10 @@ pub struct Finished {
     pub verdicts: Vec<Verdict>,
     /// The last write to each key, in the order of the keys, with the room that it needs.
     pub writes: Vec<(RecordKey, Write, Growth)>,
+    /// The clients that want no invalidations for some of those writes.
+    pub origins: Origins,
     /// The commands that publish the messages, in order.
-    pub messages: Vec<Command>,
+    pub messages: Vec<PubSubCommand>,
     /// The keys that the scripts of tracked requests have read, each with its request's index.
     pub tracked: Vec<(usize, RecordKey)>,
 }
@@ -127,6 +128,8 @@ pub struct Rehearsal {
     /// The last request that was repeated only because its time was outdated.
     outdated: Option<usize>,
     is_slow: bool,
+    /// Whether some request has NO-TOUCH, so that the runs must list the keys that they touch.
+    lists_touched: bool,
 }
 
 #[derive(Debug, Default)]
@@ -137,6 +140,7 @@ struct Run {
     /// `None` if the run was aborted, so that its time does not matter.
     time: Option<RunTime>,
     tracked: BTreeSet<RecordKey>,
+    touched: Option<BTreeSet<RecordKey>>,
     start: Mark,
     /// The size of its reply and of all earlier ones.
     reply_bytes: usize,
@@ -158,6 +162,7 @@ impl Rehearsal {
         let rehearsal = Self {
             n_active: requests.len(),
             runs: Vec::with_capacity(requests.len()),
+            lists_touched: requests.iter().any(|request| request.context().is_no_touch),
             requests,
             n_settled: 0,
             copies: Copies::new(Clock::new(unix_micros), needs.keys.len()),
@@ -244,6 +249,13 @@ impl Rehearsal {
     pub fn unlocked_writers(&self) -> Vec<usize> {
         let runs = self.runs.iter().enumerate().skip(self.n_settled);
         runs.filter(|(_, run)| !run.misses.written.is_empty()).map(|(index, _)| index).collect()
+    }
+
+    /// If some request has NO-TOUCH, the locked keys that count as accessed all the same.
+    pub fn touched(&self) -> BTreeSet<&RecordKey> {
+        let runs = self.runs.iter().take(self.n_settled);
+        let keys = runs.filter_map(|run| run.touched.as_ref()).flatten();
+        keys.filter(|key| self.copies.records.contains_key(*key)).collect()
     }
 
     /// Returns the results of the settled requests, and defers the others.
@@ -342,11 +354,14 @@ impl Rehearsal {
         if let Some(fetch) = fetch {
             view.wait_with(fetch);
         }
-        scripts.start_request(request.requester);
+        view.touched = self.lists_touched.then(BTreeSet::new);
+        let context = *request.context();
+        scripts.start_request();
         let started = since_boot();
-        let result = scripts.check_client().and_then(|()| view.execute(scripts));
+        let result =
+            scripts.supervisor().check_client(context.client).and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
-        let View { misses, time, tracked, .. } = view;
+        let View { misses, time, tracked, touched, .. } = view;
         let time = result.is_ok().then_some(time);
         if result.is_err() {
             self.staging.roll_back(start);
@@ -361,11 +376,15 @@ impl Rehearsal {
             Err(_) if index > self.n_settled || !misses.is_empty() => None,
             Err(error @ CommandError::TooLarge(_)) => self.overflow(error),
             Err(error) => {
-                scripts.record_abort(request.body().commands(), &error);
+                scripts.supervisor().record_abort(
+                    context,
+                    request.body().commands(),
+                    &error.to_string(),
+                );
                 Some(Verdict::Reply(abort_reply(request, error)))
             }
         };
-        Run { verdict, misses, time, tracked, start, reply_bytes }
+        Run { verdict, misses, time, tracked, touched, start, reply_bytes }
     }
 
     /// Ends the batch at its first unsettled request. Returns that request's verdict, unless it may

@@ -10,17 +10,17 @@ use commands::{CommandError, Growth};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
-    Catalog, FunctionReference, OwnDatabases, Sha, Transaction, WatchedKey, is_function_call,
-    may_be_queued, parse_database, parse_sha, script_digest,
+    Catalog, FunctionReference, Sha, Transaction, WatchedKey, is_function_call, may_be_queued,
+    parse_database, parse_sha, script_digest,
 };
 use ring::{ClusterVersion, KeyHash, Point};
+use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
 use store::RecordKey;
 
 use crate::call::{Call, INVALID, collect_keys};
 use crate::libraries::LibrarySource;
 use crate::limits::Limits;
-use crate::supervisor::Requester;
 
 const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
     pipeline has already used; it was not applied; send it again, list all its keys in KEYS, or \
@@ -76,6 +76,7 @@ impl Clone for Nanos {
 /// A request that has been parsed and hashed, once for all its attempts.
 #[derive(Clone, Debug)]
 pub struct Request {
+    context: RequestContext,
     hash: KeyHash,
     body: Body,
     pub(crate) limits: Limits,
@@ -91,10 +92,6 @@ pub struct Request {
     catalog: Option<Arc<Catalog>>,
     /// The cluster version, which is the newest unless the router lowers it.
     pub cluster_version: ClusterVersion,
-    /// Whether to report the keys that its scripts read, because the client caches the result.
-    pub is_tracked: bool,
-    /// Who has sent it.
-    pub requester: Requester,
     /// The nanoseconds that its rehearsals have taken so far.
     execution_nanos: Nanos,
     /// The databases that the request may not grow.
@@ -102,13 +99,15 @@ pub struct Request {
 }
 
 impl Request {
-    /// Parses a request for the database of `hash`. An invalid one has no keys, and gets its error
-    /// as its reply.
-    pub fn new(hash: KeyHash, body: Body, limits: Limits) -> Self {
+    /// Parses a request for the database of `context`, whichever one `hash` has selected. An invalid
+    /// request has no keys, and gets its error as its reply.
+    pub fn new(context: RequestContext, hash: KeyHash, body: Body, limits: Limits) -> Self {
+        let hash = KeyHash { database: context.database, ..hash };
         let watched_key = |WatchedKey { key, database, .. }: &WatchedKey| {
             RecordKey::of(KeyHash { database: database.unwrap_or(hash.database), ..hash }, key)
         };
         let mut request = Self {
+            context,
             hash,
             limits,
             keys: body.watched().iter().map(watched_key).collect(),
@@ -119,8 +118,6 @@ impl Request {
             avoided_slots: Vec::new(),
             catalog: None,
             cluster_version: ClusterVersion::NEWEST,
-            is_tracked: false,
-            requester: Requester::default(),
             execution_nanos: Nanos::default(),
             full_databases: Vec::new(),
         };
@@ -189,12 +186,13 @@ impl Request {
         self.catalog.as_deref().map_or(LibrarySource::Unavailable, LibrarySource::Catalog)
     }
 
-    /// The time that all its rehearsals have taken so far.
+    /// The time that all its rehearsals have taken so far, on any worker.
     pub fn execution_time(&self) -> Duration {
         Duration::from_nanos(self.execution_nanos.0.load(Relaxed))
     }
 
-    pub(crate) fn add_execution_time(&self, time: Duration) {
+    /// Adds the time of a rehearsal.
+    pub fn add_execution_time(&self, time: Duration) {
         self.execution_nanos.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
     }
 
@@ -203,9 +201,9 @@ impl Request {
         self.hash
     }
 
-    /// The databases to which the request's user is confined.
-    pub const fn databases(&self) -> Option<OwnDatabases> {
-        self.limits.databases
+    /// Who has sent the request, and with which settings.
+    pub const fn context(&self) -> &RequestContext {
+        &self.context
     }
 
     /// What the client has sent.
@@ -238,10 +236,10 @@ impl Request {
         matches!(self.body, Body::Attempt(Mode::First, _)) && self.calls().all(|it| is_pop(it.spec))
     }
 
-    /// Whether its database and its body are all that another router needs in order to run it.
+    /// Whether its context and its body are all that another router needs in order to run it.
     pub fn is_self_contained(&self) -> bool {
         self.avoided_slots.is_empty()
-            && !(self.is_tracked && self.has_script())
+            && !(self.context.is_tracked && self.has_script())
             && !self.spans_databases()
     }
 

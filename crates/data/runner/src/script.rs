@@ -22,7 +22,7 @@ use crate::keyless::{constant_info, select, wait};
 use crate::libraries::LibraryCache;
 use crate::limits::Limits;
 use crate::local_interpreter::LocalInterpreter;
-use crate::supervisor::{Requester, Source, Supervisor};
+use crate::supervisor::{Source, Supervisor};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -36,9 +36,7 @@ pub struct Scripts {
     interpreter: LocalInterpreter,
     libraries: LibraryCache,
     supervisor: Arc<Supervisor>,
-    /// Who has sent the current request.
-    requester: Requester,
-    /// The time that its earlier scripts have used.
+    /// The time that the current request's earlier scripts have used.
     used: Duration,
 }
 
@@ -65,25 +63,17 @@ impl Scripts {
             interpreter: LocalInterpreter::default(),
             libraries: LibraryCache::default(),
             supervisor,
-            requester: Requester::default(),
             used: Duration::ZERO,
         }
     }
 
     /// Starts a request, whose scripts share a time limit.
-    pub const fn start_request(&mut self, requester: Requester) {
-        self.requester = requester;
+    pub const fn start_request(&mut self) {
         self.used = Duration::ZERO;
     }
 
-    /// See [`Supervisor::record_abort`].
-    pub(crate) fn record_abort(&self, commands: &[Command], error: &CommandError) {
-        self.supervisor.record_abort(self.requester, commands, &error.to_string());
-    }
-
-    /// Fails if the request's client has been cancelled.
-    pub(crate) fn check_client(&self) -> Result<(), CommandError> {
-        self.supervisor.check_client(self.requester.client)
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
     }
 
     /// Runs an EVAL or an FCALL. If an error [aborts](CommandError::aborts), staged writes must be
@@ -143,7 +133,7 @@ impl Scripts {
     ) -> Result<Reply, CommandError> {
         let max_time = limits.max_transaction_time;
         let script =
-            self.supervisor.start_script(self.requester, source, &self.interpreter.progress)?;
+            self.supervisor.start_script(*backend.context(), source, &self.interpreter.progress)?;
         let short_limit = script.short_limit.filter(|limit| *limit < max_time);
         let short_limit = short_limit.map(|limit| limit.saturating_sub(self.used));
         let heap_bytes = limits.max_script_bytes();
@@ -245,7 +235,7 @@ impl<'a, B: Backend> Run<'a, B> {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
-            Id::Select => return select(spec, command, self.backend, self.limits),
+            Id::Select => return select(spec, command, self.backend),
             Id::Info => return Ok(constant_info(command)),
             Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {
@@ -257,7 +247,7 @@ impl<'a, B: Backend> Run<'a, B> {
         if self.read_only && spec.has_effects() {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if let Some(own) = self.limits.databases {
+        if let Some(own) = self.backend.context().databases {
             spec.check_confinement(command, own.set, self.backend.hash().database)?;
         }
         let reply = if spec.kind == Kind::PubSub {

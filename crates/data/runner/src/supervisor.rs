@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use resp::Command;
 use resp::commands::{Id, lookup};
 use resp::redis::{FunctionReference, script_sha};
+use router_protocol::RequestContext;
 use router_protocol::workload::{Cancellation, Culprit, Workload};
 use scripting::Progress;
 use shell::clock::since_boot;
@@ -37,15 +38,6 @@ const MAX_NAME_BYTES: usize = 128;
 
 const CANCELLED: &str =
     "ERR the client was killed, or its user removed; the command was not applied";
-
-/// Who has sent a request. Both IDs are 0 if that is unknown.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Requester {
-    /// The [ID](resp::redis::User::id_of) of the user.
-    pub user: u32,
-    /// The ID of the client.
-    pub client: u64,
-}
 
 /// What a script call runs.
 #[derive(Debug)]
@@ -91,7 +83,7 @@ pub struct Supervisor {
 
 #[derive(Debug, Default)]
 struct State {
-    scripts: Vec<(Requester, Source, Arc<Progress>)>,
+    scripts: Vec<(RequestContext, Source, Arc<Progress>)>,
     /// The user and the name of the running command, and when it started.
     command: Option<(u32, &'static str, Duration)>,
     /// The last long script of that command.
@@ -147,30 +139,30 @@ impl Supervisor {
     /// Registers a script until the result is dropped. Fails if it must not start.
     pub(crate) fn start_script(
         &self,
-        requester: Requester,
+        context: RequestContext,
         source: Source,
         progress: &Arc<Progress>,
     ) -> Result<RunningScript<'_>, CommandError> {
-        self.check_client(requester.client)?;
+        self.check_client(context.client)?;
         progress.reset();
         let mut state = self.state.lock();
-        let short_limit = match state.penalties.judge(requester, || source.describe(), since_boot) {
+        let short_limit = match state.penalties.judge(context, || source.describe(), since_boot) {
             Verdict::Usual => None,
             Verdict::ShortLimit => Some(SHORT_LIMIT),
             Verdict::Refused => return Err(penalty_error("was not started")),
         };
-        state.scripts.push((requester, source, Arc::clone(progress)));
+        state.scripts.push((context, source, Arc::clone(progress)));
         Ok(RunningScript { supervisor: self, progress: Arc::clone(progress), short_limit })
     }
 
     /// Counts a request whose client gets `error` because it was aborted, if it has a script. A run
     /// that will be repeated must not be counted.
     #[cold]
-    pub fn record_abort(&self, requester: Requester, commands: &[Command], error: &str) {
+    pub fn record_abort(&self, context: RequestContext, commands: &[Command], error: &str) {
         let Some(source) = commands.iter().find_map(Source::of) else { return };
-        let culprit = Culprit { user: requester.user, request: source.describe() };
+        let culprit = Culprit { user: context.user, request: source.describe() };
         let mut state = self.state.lock();
-        if !state.cancelled.contains_key(&requester.client) {
+        if !state.cancelled.contains_key(&context.client) {
             state.aborts.record(culprit, error, since_boot());
         }
     }
@@ -187,13 +179,13 @@ impl Supervisor {
             }
             self.has_cancelled_clients.store(true, Relaxed);
         }
-        let is_meant = |requester: &Requester| match cancellation {
-            Cancellation::Scripts { user } => user.is_none_or(|user| user == requester.user),
-            Cancellation::Clients(_) => state.cancelled.contains_key(&requester.client),
+        let is_meant = |context: &RequestContext| match cancellation {
+            Cancellation::Scripts { user } => user.is_none_or(|user| user == context.user),
+            Cancellation::Clients(_) => state.cancelled.contains_key(&context.client),
         };
         let mut n_killed = 0;
-        for (requester, _, progress) in &state.scripts {
-            if is_meant(requester) && progress.used() >= LONG_TIME {
+        for (context, _, progress) in &state.scripts {
+            if is_meant(context) && progress.used() >= LONG_TIME {
                 progress.kill();
                 n_killed += 1;
             }
@@ -246,12 +238,12 @@ impl RunningScript<'_> {
         let State { scripts, penalties, cancelled, .. } = &mut *self.supervisor.state.lock();
         // The other commands of a transaction may have used the rest of the time.
         if (used >= limit / 2 || is_killed)
-            && let Some((requester, source, _)) = scripts.iter().find(|it| self.is(&it.2))
-            && !cancelled.contains_key(&requester.client)
+            && let Some((context, source, _)) = scripts.iter().find(|it| self.is(&it.2))
+            && !cancelled.contains_key(&context.client)
         {
             // A killed script may have been a rehearsal, whose real run is about to follow.
             let may_retry = !is_killed;
-            penalties.record(*requester, source.describe(), may_retry, since_boot());
+            penalties.record(*context, source.describe(), may_retry, since_boot());
         }
         let is_cut_short = limit < max_time && used >= limit && !is_killed;
         if is_cut_short { penalty_error("was aborted") } else { error }

@@ -3,6 +3,7 @@
 //! an enum with a one-byte tag. Decoded strings are slices of the input.
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use ring::{ClusterVersion, Feature};
 
 /// The most elements that a decoded list may have.
 pub const MAX_ITEMS: usize = 1 << 20;
@@ -12,6 +13,25 @@ const MAX_PREALLOCATED_ITEMS: usize = 64;
 /// Receives encoded bytes.
 pub(crate) trait Sink {
     fn append(&mut self, bytes: &[u8]);
+
+    /// Whether every process that may read the bytes knows this feature.
+    fn allows(&self, _: Feature) -> bool {
+        true
+    }
+}
+
+/// A sink for the processes of a cluster at this version.
+pub(crate) struct Versioned<S>(pub(crate) S, pub(crate) ClusterVersion);
+
+impl<S: Sink> Sink for Versioned<S> {
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        self.0.append(bytes);
+    }
+
+    fn allows(&self, feature: Feature) -> bool {
+        self.1.allows(feature)
+    }
 }
 
 impl Sink for BytesMut {
@@ -38,17 +58,22 @@ pub(crate) trait Codec: Sized {
     fn read(input: &mut Bytes) -> Option<Self>;
 }
 
-pub(crate) fn encoded_bytes(value: &impl Codec) -> usize {
-    let mut count = ByteCount(0);
+pub(crate) fn encoded_bytes(value: &impl Codec, version: ClusterVersion) -> usize {
+    let mut count = Versioned(ByteCount(0), version);
     value.write(&mut count);
-    count.0
+    count.0.0
+}
+
+/// Encodes a value that is the same at every cluster version.
+pub(crate) fn encode(value: &impl Codec) -> Bytes {
+    encode_for(value, ClusterVersion::NEWEST)
 }
 
 /// Measures the value first, so that large strings are copied only once.
-pub(crate) fn encode(value: &impl Codec) -> Bytes {
-    let mut out = BytesMut::with_capacity(encoded_bytes(value));
+pub(crate) fn encode_for(value: &impl Codec, version: ClusterVersion) -> Bytes {
+    let mut out = Versioned(BytesMut::with_capacity(encoded_bytes(value, version)), version);
     value.write(&mut out);
-    out.freeze()
+    out.0.freeze()
 }
 
 /// Returns `None` unless `input` is exactly one value.
@@ -130,6 +155,8 @@ macro_rules! number_codec {
 }
 
 number_codec!(u8, try_get_u8);
+number_codec!(u16, try_get_u16);
+number_codec!(u32, try_get_u32);
 number_codec!(u64, try_get_u64);
 number_codec!(i64, try_get_i64);
 number_codec!(u128, try_get_u128);

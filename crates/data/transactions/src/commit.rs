@@ -5,11 +5,10 @@ use std::mem;
 
 use commands::Growth;
 use planted::Bug;
-use resp::Command;
 use ring::Point;
 use store::RecordKey;
 
-use crate::message::{Outcome, Request, Response, Ticket, Write, slot_of};
+use crate::message::{Origins, Outcome, PubSubCommand, Request, Response, Ticket, Write, slot_of};
 use crate::wire::write_bytes;
 
 /// One shard's share of an attempt.
@@ -72,6 +71,7 @@ pub struct Commit<S, E> {
     holders: Vec<S>,
     /// The slots that may still have intents.
     slots: Vec<Point>,
+    origins: Origins,
     /// The slots of each FINISH in the current round.
     finishing: Vec<Vec<Point>>,
     /// Whether COMMIT got no response, and there has been no outcome since.
@@ -83,7 +83,7 @@ pub struct Commit<S, E> {
 impl<S: Clone + PartialEq, E> Commit<S, E> {
     /// Commits an attempt that holds all its locks. Every shard that has given it a ticket needs a
     /// part, and `messages` need at least one.
-    pub fn new(mut parts: Vec<Part<S>>, messages: Vec<Command>) -> Self {
+    pub fn new(mut parts: Vec<Part<S>>, messages: Vec<PubSubCommand>, origins: Origins) -> Self {
         // The home shard stores its writes once instead of twice, so it should have the most.
         parts.sort_by_cached_key(|part| part.writes.iter().map(write_bytes).sum::<usize>());
         let at_home = parts.pop_if(|part| !part.writes.is_empty() || !messages.is_empty());
@@ -103,10 +103,13 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             this.prepares.push((shard, Request::Prepare { ticket, home, writes, growth }));
         }
         if let Some(Part { shard, ticket, writes, growth }) = at_home {
-            let request = Request::Commit { ticket, home, writes, growth, slots, messages };
+            let origins = origins.in_slots(|slot| slots.binary_search(slot).is_err());
+            let request =
+                Request::Commit { ticket, home, writes, growth, slots, messages, origins };
             this.holders.push(shard.clone());
             this.commit = Some((shard, request));
         }
+        this.origins = origins;
         if this.prepares.is_empty() {
             this.advance(Vec::new());
         }
@@ -137,6 +140,7 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             commit: None,
             holders: Vec::new(),
             slots,
+            origins: Origins(Vec::new()),
             finishing: Vec::new(),
             is_in_doubt: false,
             outcome: None,
@@ -180,10 +184,12 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             }
         }
         self.finishing = groups.iter().map(|(_, slots)| slots.clone()).collect();
-        groups
-            .into_iter()
-            .map(|(shard, slots)| (shard, Request::Finish { outcome, slots }))
-            .collect()
+        let finish = |(shard, mut slots): (S, Vec<Point>)| {
+            slots.sort_unstable();
+            let origins = self.origins.in_slots(|slot| slots.binary_search(slot).is_ok());
+            (shard, Request::Finish { outcome, slots, origins })
+        };
+        groups.into_iter().map(finish).collect()
     }
 
     /// Takes one result for each request of the round, in the same order.

@@ -1,10 +1,9 @@
 //! Pure. The result of a step on a shard.
 
 use bytes::Bytes;
-use resp::Command;
 use store::{RecordKey, TransactionRecord};
 
-use crate::message::{Response, Write};
+use crate::message::{PubSubCommand, Response, Write};
 
 /// Why a step has had no effect. It displays as the text of the error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +50,7 @@ pub struct Effects {
     /// The records to store or, without a value, to delete.
     pub records: Vec<(TransactionRecord, Option<Bytes>)>,
     /// The messages to publish once the batch is committed.
-    pub messages: Vec<Command>,
+    pub messages: Vec<PubSubCommand>,
     /// When the response may be sent.
     pub wait: Wait,
 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::Command;
 use ring::Point;
+use router_protocol::RequestContext;
 
-use crate::codec::{self, Codec, Sink, enum_codec, struct_codec};
 use crate::nominations::Nomination;
 
 pub use ledger::{Ledger, MAX_REPLY_BYTES, RETENTION, Reaction, RunId};
@@ -37,16 +37,6 @@ pub enum Message {
 }
 
 impl Message {
-    /// Encodes the message.
-    pub fn encode(&self) -> Bytes {
-        codec::encode(self)
-    }
-
-    /// Decodes a message, or returns `None` if it is malformed.
-    pub fn decode(payload: &Bytes) -> Option<Self> {
-        codec::decode(payload)
-    }
-
     /// The answer that a shard gives in place of a nominee that it cannot reach. A run is sent only
     /// once, so it will never start. Any other message concerns a run that may have.
     pub fn undeliverable(&self) -> Option<Self> {
@@ -96,8 +86,8 @@ pub struct Run {
 /// A request whose permissions its origin has checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// Its database.
-    pub database: u8,
+    /// Who has sent it, and with which settings.
+    pub context: RequestContext,
     /// How its commands run.
     pub form: Form,
     /// Its commands, with digests in place of scripts.
@@ -139,17 +129,17 @@ pub struct Answer {
 pub enum Status {
     /// Another answer will follow.
     Running,
-    /// The encoded replies to its first requests. The others have had no effect, and never will.
-    Done(Vec<Bytes>),
+    /// The results of its first requests. The others have had no effect, and never will.
+    Done(Vec<Executed>),
     /// It will never start, because the nominee lacks a script.
     MissingScript,
 }
 
-enum_codec!(Message { 0 => Call(call), 1 => Answer(answer), });
-enum_codec!(Action { 0 => Ping, 1 => Start(run), 2 => Query, 3 => Withdraw, });
-enum_codec!(Form { 0 => Command, 1 => Exec(watched), 2 => FirstAttempt, 3 => LaterAttempt, });
-enum_codec!(Status { 0 => Running, 1 => Done(replies), 2 => MissingScript, });
-struct_codec!(Call { number, floor, stamp, via, action });
-struct_codec!(Run { requests, scripts });
-struct_codec!(Forwarded { database, form, commands, undeclared, spans_shards });
-struct_codec!(Answer { number, stamp, status, nominations });
+/// The result of a [`Forwarded`] request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Executed {
+    /// The encoded reply.
+    pub reply: Bytes,
+    /// The time for which the request has occupied its nominee.
+    pub cost: Duration,
+}

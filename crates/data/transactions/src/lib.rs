@@ -10,6 +10,7 @@ mod codec;
 mod commit;
 mod effects;
 pub mod forwarding;
+mod legacy;
 mod locks;
 mod message;
 mod nominations;
@@ -25,7 +26,7 @@ pub use locks::{
 };
 pub use message::{
     Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, MAX_LISTED_BYTES,
-    Outcome, Priority, Request, Response, Ticket, TransactionId, Write,
+    Origins, Outcome, Priority, PubSubCommand, Request, Response, Ticket, TransactionId, Write,
 };
 pub use nominations::{
     Candidate, MAX_CONTENDED_KEYS, MAX_NOMINATIONS, NOMINATION_LIFETIME, Nomination, Nominee,

@@ -6,6 +6,7 @@ use resp::Command;
 pub use resp::commands::Extent;
 use resp::redis::{EventClasses, ScanOptions};
 use ring::{Point, RingRange};
+use router_protocol::RequestContext;
 use store::{RecordHeader, RecordKey};
 
 use crate::nominations::Candidate;
@@ -41,6 +42,34 @@ pub enum LockMode {
     Exclusive,
 }
 
+/// A pub/sub command or an encoded keyspace event, with the context of the request that has caused
+/// it. The steps of a batch serve many clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PubSubCommand {
+    /// Selects the channels that the command can reach.
+    pub context: RequestContext,
+    /// The command.
+    pub command: Command,
+}
+
+/// The written keys that have an [origin](RequestContext::origin), each with the ID of that client,
+/// in ascending order. A key has one only if nothing else in its batch has changed it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origins(pub Vec<(Point, u64)>);
+
+impl Origins {
+    /// The origin of the write to the key at `point`, or 0.
+    pub fn of(&self, point: Point) -> u64 {
+        let index = self.0.binary_search_by_key(&point, |(point, _)| *point).ok();
+        index.and_then(|index| self.0.get(index)).map_or(0, |(_, client)| *client)
+    }
+
+    /// Those in the slots that `includes` accepts.
+    pub(crate) fn in_slots(&self, includes: impl Fn(&Point) -> bool) -> Self {
+        Self(self.0.iter().copied().filter(|(point, _)| includes(&slot_of(*point))).collect())
+    }
+}
+
 /// Locks keys, renews the attempt's ticket, and fetches what the commands need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
@@ -57,14 +86,14 @@ pub struct Lock {
     /// Pages of collections whose heads are locked.
     pub pages: Vec<RecordKey>,
     /// Pub/sub commands whose reply is wanted. The shard publishes nothing.
-    pub queries: Vec<Command>,
+    pub queries: Vec<PubSubCommand>,
     /// The most that the response may carry, in bytes. The router has reserved that much memory.
     pub max_bytes: usize,
     /// See [`LockOptions`].
     pub options: LockOptions,
 }
 
-/// The parts of a [`Lock`] that need cluster version 0.4, as [`LockMode::Shared`] does.
+/// The optional parts of a [`Lock`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockOptions {
     /// The keys that an exclusive attempt locks as shared, in ascending order. Asking for one again
@@ -75,6 +104,9 @@ pub struct LockOptions {
     /// Whether the attempt only checks if a write has anything to do, so that its lookups are
     /// neither hits nor misses.
     pub is_tentative: bool,
+    /// Whether locking a key does not count as an access for eviction. It is sent only from cluster
+    /// version 0.6.
+    pub is_no_touch: bool,
 }
 
 impl Lock {
@@ -230,7 +262,9 @@ pub enum Request {
         /// The slots that have intents. Without any, no decision is stored.
         slots: Vec<Point>,
         /// The commands that publish the transaction's messages, and its encoded keyspace events.
-        messages: Vec<Command>,
+        messages: Vec<PubSubCommand>,
+        /// The origins of this shard's writes.
+        origins: Origins,
     },
     /// Applies or discards the intents in some slots, and drops the attempt's ticket.
     Finish {
@@ -238,6 +272,8 @@ pub enum Request {
         outcome: Outcome,
         /// The slots, all of which the shard must own.
         slots: Vec<Point>,
+        /// The origins of the writes in those slots. A router that recovers the attempt has none.
+        origins: Origins,
     },
     /// Deletes the decision, once no intent is left.
     Forget {

@@ -239,7 +239,7 @@ impl<W: Copy + Eq> Participant<W> {
                 let wait = if decides { Wait::Durable } else { Wait::Committed };
                 Ok(Effects { response: Response::Done, writes, records, messages, wait })
             }
-            Request::Finish { outcome, slots } => self.finish(id, outcome, &slots),
+            Request::Finish { outcome, slots, .. } => self.finish(id, outcome, &slots),
             Request::Forget { home } => {
                 let mut effects = Effects::new(Response::Done, AT_ONCE);
                 self.delete(decision(home), &mut effects);

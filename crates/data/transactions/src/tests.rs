@@ -1,6 +1,7 @@
 //! Tests of single rules. `testing/model` checks how they work together.
 
 mod commit;
+mod contexts;
 mod encoding;
 mod forwarding;
 mod participant;

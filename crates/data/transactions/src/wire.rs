@@ -7,14 +7,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use commands::{Change, Entry, Growth, Value};
 use resp::Command;
-use resp::redis::EventClasses;
-use ring::{Point, RingRange};
+use resp::redis::{EventClasses, OwnDatabases};
+use ring::{ClusterVersion, DatabaseSet, Feature, Point, RingRange};
+use router_protocol::RequestContext;
 use store::{Kind, RecordHeader, RecordKey};
 
-use crate::codec::{self, Codec, Sink, encoded_bytes, enum_codec, struct_codec};
+use crate::codec::{self, Codec, Sink, Versioned, encoded_bytes, enum_codec, struct_codec};
+use crate::forwarding::{Action, Answer, Call, Executed, Form, Forwarded, Message, Run, Status};
+use crate::legacy;
 use crate::message::{
-    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, Outcome, Priority,
-    Request, Response, Ticket, TransactionId, Write,
+    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, Origins, Outcome,
+    Priority, PubSubCommand, Request, Response, Ticket, TransactionId, Write,
 };
 use crate::nominations::{Candidate, Nomination, Nominee, WorkerId};
 
@@ -24,11 +27,15 @@ const FRAME_BYTES: usize = 48;
 const COARSE_GRANT_TAG: u8 = 0;
 /// The tag of the nominations that may precede a response.
 const NOMINATIONS_TAG: u8 = u8::MAX;
+/// Starts a pub/sub command that has a context. No command has 0 arguments.
+const PUBSUB_TAG: u8 = 0;
+/// Starts a forwarded request that has a context. No database has this number.
+const FORWARDED_TAG: u8 = u8::MAX;
 
 impl Request {
-    /// Returns the frame of the command `RINGKV.TXN <payload>`.
-    pub fn encode(&self, id: TransactionId) -> Bytes {
-        frame(&id, self)
+    /// Returns the frame of the command `RINGKV.TXN <payload>`, for a cluster at `version`.
+    pub fn encode(&self, id: TransactionId, version: ClusterVersion) -> Bytes {
+        frame(&id, self, version)
     }
 
     /// Decodes the argument of `RINGKV.TXN`, or returns `None` if it is malformed. Keys and values
@@ -40,21 +47,34 @@ impl Request {
 
 impl Lock {
     /// Like [`Request::encode`], for a caller that needs the request to interpret its [`Grant`].
-    pub fn encode(&self, id: TransactionId) -> Bytes {
+    pub fn encode(&self, id: TransactionId, version: ClusterVersion) -> Bytes {
         const LOCK_TAG: u8 = 0;
-        frame(&(id, LOCK_TAG), self)
+        frame(&(id, LOCK_TAG), self, version)
     }
 }
 
-fn frame(head: &impl Codec, body: &impl Codec) -> Bytes {
-    let n_bytes = encoded_bytes(head) + encoded_bytes(body);
+fn frame(head: &impl Codec, body: &impl Codec, version: ClusterVersion) -> Bytes {
+    let n_bytes = encoded_bytes(head, version) + encoded_bytes(body, version);
     let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
     // Writing to memory cannot fail.
     let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
+    let mut frame = Versioned(frame, version);
     head.write(&mut frame);
     body.write(&mut frame);
     frame.append(b"\r\n");
-    frame.freeze()
+    frame.0.freeze()
+}
+
+impl Message {
+    /// Encodes the message for a cluster at `version`.
+    pub fn encode(&self, version: ClusterVersion) -> Bytes {
+        codec::encode_for(self, version)
+    }
+
+    /// Decodes a message, or returns `None` if it is malformed.
+    pub fn decode(payload: &Bytes) -> Option<Self> {
+        codec::decode(payload)
+    }
 }
 
 impl Response {
@@ -98,14 +118,14 @@ pub fn take_nominations(payload: &mut Bytes) -> Option<Vec<Nomination>> {
 
 /// The size of a write in a request or an intent, in bytes.
 pub fn write_bytes(write: &(RecordKey, Write)) -> usize {
-    encoded_bytes(write)
+    encoded_bytes(write, ClusterVersion::NEWEST)
 }
 
 enum_codec!(Request {
     0 => Lock(lock),
     1 => Prepare { ticket, home, writes, growth },
-    2 => Commit { ticket, home, writes, growth, slots, messages },
-    3 => Finish { outcome, slots },
+    2 => Commit { ticket, home, writes, growth, slots, messages, origins },
+    3 => Finish { outcome, slots, origins },
     4 => Forget { home },
     5 => Resolve { home },
     6 => List(list),
@@ -137,6 +157,9 @@ enum_codec!(Extent { 0 => Nothing, 1 => Header, 2 => Whole, });
 enum_codec!(Outcome { 0 => Aborted, 1 => Committed, });
 enum_codec!(Growth { 0 => None, 1 => Incidental, 2 => Data, });
 enum_codec!(Change { 0 => Deliveries, 1 => Groups, 2 => Content, });
+enum_codec!(Message { 0 => Call(call), 1 => Answer(answer), });
+enum_codec!(Action { 0 => Ping, 1 => Start(run), 2 => Query, 3 => Withdraw, });
+enum_codec!(Form { 0 => Command, 1 => Exec(watched), 2 => FirstAttempt, 3 => LaterAttempt, });
 
 struct_codec!(TransactionId);
 struct_codec!(Ticket);
@@ -163,6 +186,110 @@ struct_codec!(Listed { keys, n_examined, next });
 struct_codec!(RecordHeader { version, expiry_ms, kind, value_bytes, is_tombstone });
 struct_codec!(Entry { version, expiry_ms, kind, value });
 struct_codec!(Value { kind, bytes });
+struct_codec!(Call { number, floor, stamp, via, action });
+struct_codec!(Run { requests, scripts });
+struct_codec!(Answer { number, stamp, status, nominations });
+struct_codec!(Executed { reply, cost });
+struct_codec!(OwnDatabases { set, has_private_channels });
+struct_codec!(RequestContext {
+    database,
+    user,
+    client,
+    databases,
+    is_no_touch,
+    is_no_loop,
+    is_tracked
+});
+
+impl Codec for PubSubCommand {
+    fn write(&self, out: &mut impl Sink) {
+        if !out.allows(Feature::RequestContext) {
+            return legacy::write_pubsub(self, out);
+        }
+        (PUBSUB_TAG, self.context).write(out);
+        self.command.write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.first() != Some(&PUBSUB_TAG) {
+            return legacy::read_pubsub(input);
+        }
+        let ((_, context), command): ((u8, _), _) = Codec::read(input)?;
+        Some(Self { context, command })
+    }
+}
+
+impl Codec for Forwarded {
+    fn write(&self, out: &mut impl Sink) {
+        if !out.allows(Feature::RequestContext) {
+            return legacy::write_request(self, out);
+        }
+        (FORWARDED_TAG, self.context).write(out);
+        self.form.write(out);
+        self.commands.write(out);
+        self.undeclared.write(out);
+        self.spans_shards.write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.first() != Some(&FORWARDED_TAG) {
+            return legacy::read_request(input);
+        }
+        let (_, context): (u8, _) = Codec::read(input)?;
+        let ((form, commands), (undeclared, spans_shards)) = Codec::read(input)?;
+        Some(Self { context, form, commands, undeclared, spans_shards })
+    }
+}
+
+impl Codec for Status {
+    fn write(&self, out: &mut impl Sink) {
+        match self {
+            Self::Running => out.append(&[0]),
+            Self::MissingScript => out.append(&[2]),
+            Self::Done(executed) if out.allows(Feature::RequestContext) => {
+                out.append(&[3]);
+                executed.write(out);
+            }
+            Self::Done(executed) => legacy::write_replies(executed, out),
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        match u8::read(input)? {
+            0 => Some(Self::Running),
+            2 => Some(Self::MissingScript),
+            3 => Codec::read(input).map(Self::Done),
+            legacy::DONE_TAG => legacy::read_replies(input).map(Self::Done),
+            _ => None,
+        }
+    }
+}
+
+/// The last field of COMMIT and FINISH. It takes no bytes if it is empty.
+impl Codec for Origins {
+    fn write(&self, out: &mut impl Sink) {
+        if !self.0.is_empty() && out.allows(Feature::RequestContext) {
+            self.0.write(out);
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.is_empty() {
+            return Some(Self::default());
+        }
+        Vec::read(input).filter(|origins| !origins.is_empty()).map(Self)
+    }
+}
+
+impl Codec for DatabaseSet {
+    fn write(&self, out: &mut impl Sink) {
+        self.bits().write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        u16::read(input).map(Self::from_bits)
+    }
+}
 
 /// The last field of a [`Grant`]. An empty set takes no bytes, so older releases understand every
 /// grant until notifications are turned on, which needs all processes to have been upgraded.
@@ -177,17 +304,20 @@ impl Codec for EventClasses {
         if input.is_empty() {
             return Some(Self::default());
         }
-        let bits = u16::from_be_bytes([u8::read(input)?, u8::read(input)?]);
+        let bits = u16::read(input)?;
         (bits != 0).then_some(Self(bits))
     }
 }
 
-/// The last field of a [`Lock`]. The default takes no bytes, which is what 0.3.0 expects.
+/// The last field of a [`Lock`]. The default takes no bytes, nor does an unset `is_no_touch`.
 impl Codec for LockOptions {
     fn write(&self, out: &mut impl Sink) {
         if *self != Self::default() {
             self.shared.write(out);
             (self.candidate, self.is_tentative).write(out);
+        }
+        if self.is_no_touch && out.allows(Feature::RequestContext) {
+            true.write(out);
         }
     }
 
@@ -196,7 +326,8 @@ impl Codec for LockOptions {
             return Some(Self::default());
         }
         let (shared, (candidate, is_tentative)) = Codec::read(input)?;
-        Some(Self { shared, candidate, is_tentative })
+        let is_no_touch = !input.is_empty() && bool::read(input).filter(|is_set| *is_set)?;
+        Some(Self { shared, candidate, is_tentative, is_no_touch })
     }
 }
 

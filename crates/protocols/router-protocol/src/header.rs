@@ -1,4 +1,4 @@
-//! Pure. The context of a request, which a router sends in front of the client's unchanged frame.
+//! Pure. What a router sends to a shard in front of the client's unchanged frame.
 //!
 //! A shard reads headers only from a router that has negotiated [`Version::Headers`]. The router's
 //! own requests, such as the steps of a transaction, have none.
@@ -10,6 +10,7 @@ use resp::CommandDecoder;
 use resp::redis::OwnDatabases;
 use ring::{DatabaseSet, Point};
 
+use crate::context::RequestContext;
 use crate::marked::Mark;
 
 /// The size of an encoded header.
@@ -26,35 +27,18 @@ const CONFINED: u8 = 1 << 5;
 const PRIVATE_CHANNELS: u8 = 1 << 6;
 const NO_LOOP: u8 = 1 << 7;
 
-// The flags in the last byte.
+// The flags in the last byte. A shard ignores those that it does not know.
 const DOCUMENTS: u8 = 1;
 const MARKED: u8 = 1 << 1;
 const REPEAT: u8 = 1 << 2;
-
-/// The client's user and settings at the time when the router accepted its command.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Caller {
-    /// The [ID](resp::redis::User::id_of) of the user.
-    pub user: u32,
-    /// The databases to which the user is confined. The router has checked the user's role, and
-    /// everything else that does not depend on what a script does.
-    pub databases: Option<OwnDatabases>,
-    /// Whether the client has turned on CLIENT NO-TOUCH.
-    pub is_no_touch: bool,
-}
+const TRACKED: u8 = 1 << 3;
 
 /// Everything that a shard needs to know about a request, apart from its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent flags of a wire format")]
 pub struct Header {
-    /// The database, which may be a reserved one.
-    pub database: u8,
-    /// Who has sent the request.
-    pub caller: Caller,
-    /// The ID of the client, or 0.
-    pub client: u64,
-    /// Whether the client wants no invalidations for its own writes.
-    pub is_no_loop: bool,
+    /// Who has sent the request, and with which settings.
+    pub context: RequestContext,
     /// The point by which the request was routed. Only the two flags below refer to it. A marked
     /// request has its mark here instead.
     pub point: Point,
@@ -78,12 +62,9 @@ pub struct Header {
 
 impl Header {
     /// The header of a plain request.
-    pub const fn new(database: u8, caller: Caller) -> Self {
+    pub const fn new(context: RequestContext) -> Self {
         Self {
-            database,
-            caller,
-            client: 0,
-            is_no_loop: false,
+            context,
             point: Point::MIN,
             is_key_point: false,
             has_digests: false,
@@ -113,35 +94,39 @@ impl Header {
         if self.is_marked { Some(self.point.0) } else { None }
     }
 
-    /// The ID of the client if it wants no invalidations for its own writes, and otherwise 0.
-    #[inline]
-    pub const fn origin(&self) -> u64 {
-        if self.is_no_loop { self.client } else { 0 }
-    }
-
     /// Encodes the header. All numbers are little-endian.
     #[inline]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let (confinement, databases) = self.caller.databases.map_or((0, 0), |own| {
+        let RequestContext {
+            database,
+            user,
+            client,
+            databases,
+            is_no_touch,
+            is_no_loop,
+            is_tracked,
+        } = self.context;
+        let (confinement, databases) = databases.map_or((0, 0), |own| {
             (CONFINED | flag(own.has_private_channels, PRIVATE_CHANNELS), own.set.bits())
         });
         let flags = flag(self.is_key_point, KEY_POINT)
             | flag(self.is_independent, INDEPENDENT)
             | flag(self.is_alone, ALONE)
             | flag(self.has_digests, DIGESTS)
-            | flag(self.is_no_loop, NO_LOOP)
-            | flag(self.caller.is_no_touch, NO_TOUCH)
+            | flag(is_no_loop, NO_LOOP)
+            | flag(is_no_touch, NO_TOUCH)
             | confinement;
         let mut bytes = [0; HEADER_BYTES];
-        bytes[..3].copy_from_slice(&[MARKER, flags, self.database]);
+        bytes[..3].copy_from_slice(&[MARKER, flags, database]);
         bytes[3..5].copy_from_slice(&databases.to_le_bytes());
-        bytes[5..9].copy_from_slice(&self.caller.user.to_le_bytes());
-        bytes[9..17].copy_from_slice(&self.client.to_le_bytes());
+        bytes[5..9].copy_from_slice(&user.to_le_bytes());
+        bytes[9..17].copy_from_slice(&client.to_le_bytes());
         bytes[17..33].copy_from_slice(&self.point.0.to_le_bytes());
         bytes[33] = flag(self.has_documents, DOCUMENTS)
             | flag(self.is_marked, MARKED)
-            | flag(self.is_repeat, REPEAT);
+            | flag(self.is_repeat, REPEAT)
+            | flag(is_tracked, TRACKED);
         bytes
     }
 
@@ -162,14 +147,15 @@ impl Header {
         let databases = OwnDatabases { set, has_private_channels: has(PRIVATE_CHANNELS) };
         *input = rest;
         Some(Self {
-            database,
-            caller: Caller {
+            context: RequestContext {
+                database,
                 user: u32::from_le_bytes(*user),
+                client: u64::from_le_bytes(*client),
                 databases: has(CONFINED).then_some(databases),
                 is_no_touch: has(NO_TOUCH),
+                is_no_loop: has(NO_LOOP),
+                is_tracked: more_flags & TRACKED != 0,
             },
-            client: u64::from_le_bytes(*client),
-            is_no_loop: has(NO_LOOP),
             point: Point(u128::from_le_bytes(*point.first_chunk()?)),
             is_key_point: has(KEY_POINT),
             has_digests: has(DIGESTS),
@@ -209,14 +195,21 @@ mod tests {
     fn full() -> Header {
         let set = DatabaseSet::from_bits(0x0102);
         let databases = Some(OwnDatabases { set, has_private_channels: false });
-        Header {
+        let context = RequestContext {
+            database: 3,
+            user: 5,
             client: 7,
+            databases,
+            is_no_touch: true,
             is_no_loop: true,
+            is_tracked: false,
+        };
+        Header {
             point: Point(9),
             is_key_point: true,
             is_alone: true,
             has_documents: true,
-            ..Header::new(3, Caller { user: 5, databases, is_no_touch: true })
+            ..Header::new(context)
         }
     }
 
@@ -226,10 +219,12 @@ mod tests {
             [&b"\xff\xb5\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15], &[1]].concat();
         assert_eq!(full().encode()[..], expected);
         let own = OwnDatabases { set: DatabaseSet::EMPTY, has_private_channels: true };
-        let other = Header::new(0, Caller { databases: Some(own), ..Caller::default() });
+        let anonymous = RequestContext::anonymous(0);
+        let other =
+            Header::new(RequestContext { databases: Some(own), is_tracked: true, ..anonymous });
         assert_eq!(other.encode()[1], 0x60);
         let marked = Header { is_repeat: true, ..other }.with_mark(9);
-        assert_eq!(marked.encode()[HEADER_BYTES - 1], 0x06);
+        assert_eq!(marked.encode()[HEADER_BYTES - 1], 0x0e);
         for header in [full(), marked, Header { has_digests: true, is_independent: true, ..other }]
         {
             assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));

@@ -16,6 +16,7 @@
 
 pub mod alone;
 pub mod attempt;
+mod context;
 pub mod digests;
 pub mod execution;
 pub mod feed;
@@ -39,8 +40,9 @@ use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{Point, RangeSet, RingRange};
 
+pub use context::RequestContext;
 pub use handshake::{Hello, Version, Welcome};
-pub use header::{Caller, HEADER_BYTES, Header, read_header};
+pub use header::{HEADER_BYTES, Header, read_header};
 
 /// How many arguments a wrapper of the [`legacy`] encoding adds.
 const WRAPPER_ARGUMENTS: usize = 2;

@@ -30,18 +30,18 @@ impl Executor {
             Blocking::of(spec.id, &command).ok_or(MALFORMED)?;
         self.check_admission(session)?;
         let mut keys = Vec::new();
-        let hash = self.range_table.key_hash(invocation.database);
+        let hash = self.range_table.key_hash(invocation.context.database);
         invocation.reach.collect_keys(&command, spec, hash, &mut keys)?;
         if mode == Mode::Peek {
             // A peek reveals nothing to its client, and a write under a lock wakes the waiter.
-            let guards = self.guards(session, invocation.database);
+            let guards = self.guards(session, invocation.context.database);
             keys.iter().try_for_each(|key| guards.check_served(key, false))?;
             self.check_capacity(Growth::None)?;
         } else {
-            self.check_keys(session, invocation.database, &command, spec, &keys)?;
+            self.check_keys(session, invocation.context.database, &command, spec, &keys)?;
         }
         let call = Call { command: &command, spec, keys: &keys };
-        let limits = self.limits.for_session(session, invocation.databases);
+        let limits = self.limits.for_session(session);
         let Finished { result, depends_on } = self.transact(
             Effects::Staged,
             invocation,

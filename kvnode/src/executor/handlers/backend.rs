@@ -8,7 +8,7 @@ use resp::Command;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
-use router_protocol::RangeRefusal;
+use router_protocol::{RangeRefusal, RequestContext};
 use runner::{Backend, Call, LibrarySource, Limits, Scripts};
 use store::RecordKey;
 
@@ -108,6 +108,10 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
 }
 
 impl Backend for ShardBackend<'_, '_> {
+    fn context(&self) -> &RequestContext {
+        &self.transaction.context
+    }
+
     fn hash(&self) -> KeyHash {
         self.guards.hash
     }
@@ -168,7 +172,9 @@ impl Backend for ShardBackend<'_, '_> {
         command: &Command,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
-        messaging::stage(id, command, self.transaction.broker(), self.guards.range_table, limits)
+        let context = self.transaction.context;
+        let broker = self.transaction.broker();
+        messaging::stage(id, command, &context, broker, self.guards.range_table, limits)
             .map_err(|reason| self.interruption.raise(reason))
     }
 

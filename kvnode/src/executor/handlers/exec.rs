@@ -54,10 +54,10 @@ impl Executor {
             self.script_cache.resolve_all(&mut commands, role, RepeatedScripts::Referenced)?;
         }
         self.check_admission(session)?;
-        let hash = self.range_table.key_hash(invocation.database);
+        let hash = self.range_table.key_hash(invocation.context.database);
         let versions: Vec<_> =
             watched.iter().map(|key| (RecordKey::of(hash, &key.key), key.version)).collect();
-        let guards = self.guards(session, invocation.database);
+        let guards = self.guards(session, invocation.context.database);
         for (key, _) in &versions {
             guards.check(key, false)?;
         }
@@ -87,7 +87,7 @@ impl Executor {
         }
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));
         if growth == Growth::Data || queued.iter().any(|(_, spec, _)| spec.is_script()) {
-            check_room(&mut self.data, Some(invocation.database))?;
+            check_room(&mut self.data, Some(invocation.context.database))?;
         }
         self.check_capacity(growth)?;
         self.run_unless_changed(session, invocation, &versions, &queued)
@@ -100,7 +100,7 @@ impl Executor {
         watched: &[(RecordKey, i64)],
         queued: &[Queued<'_>],
     ) -> Result<CommandOutcome, NotRun> {
-        let limits = self.limits.for_session(session, invocation.databases);
+        let limits = self.limits.for_session(session);
         let keyed = queued.iter().filter(|(_, spec, _)| spec.keys.first > 0);
         let mut has_started = false;
         let Finished { result, depends_on } = self.transact(
@@ -128,7 +128,7 @@ impl Executor {
             Err(error) if has_started => {
                 let commands = Vec::from_iter(queued.iter().map(|(it, ..)| (*it).clone()));
                 let supervisor = &self.metrics.supervisor;
-                supervisor.record_abort(invocation.requester, &commands, &error.to_string());
+                supervisor.record_abort(invocation.context, &commands, &error.to_string());
                 exec_abort_reply(error)
             }
             Err(error) => error.into_reply(),

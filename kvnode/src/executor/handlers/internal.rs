@@ -28,7 +28,7 @@ impl Executor {
             Id::RingkvExec => self.exec(session, invocation, command),
             Id::RingkvHello => immediate_reply(self.hello(session, command)),
             Id::RingkvList => self.list(session, invocation, command),
-            Id::RingkvRename => self.rename(session, invocation.database, command),
+            Id::RingkvRename => self.rename(session, invocation.context.database, command),
             Id::RingkvResume => {
                 let range = parse_range(command)?;
                 session.resume(range);
@@ -49,8 +49,11 @@ impl Executor {
                 Ok(CommandOutcome::WatchView(view, parse_watch_tag(command)))
             }
             _ => {
-                let done =
-                    self.try_chunk(session, invocation.database, &Chunk::parse(id, command)?)?;
+                let done = self.try_chunk(
+                    session,
+                    invocation.context.database,
+                    &Chunk::parse(id, command)?,
+                )?;
                 let batch = done.depends_on;
                 Ok(if done.awaits_sync {
                     CommandOutcome::ReplyWhenDurable(done.into_reply(id), batch)

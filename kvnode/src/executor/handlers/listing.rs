@@ -11,6 +11,8 @@ use resp::redis::{
 };
 use ring::{HashTags, KeyHash, Point, RingRange};
 use router_protocol::CHUNK_OPTIONS;
+use router_protocol::RequestContext;
+use router_protocol::RequestContext;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
 use store::{BatchNo, RecordKey};
@@ -177,7 +179,7 @@ impl Executor {
     pub(super) fn list(
         &mut self,
         session: &Session,
-        Invocation { database, prefetch, .. }: Invocation,
+        Invocation { context: RequestContext { database, .. }, prefetch, .. }: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
         let (request, kind) = parse_list(command)?;

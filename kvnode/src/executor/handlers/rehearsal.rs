@@ -9,7 +9,7 @@ use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
 use router_protocol::{Header, attempt, parse_exec};
-use runner::{Call, Limits, Requester, Scripts, collect_keys};
+use runner::{Call, Limits, Scripts, collect_keys};
 use store::{BatchNo, RecordKey, Store};
 
 use super::backend::ShardBackend;
@@ -68,7 +68,7 @@ impl Executor {
         if !is_exec && !matches!(spec.kind, Kind::Read | Kind::Write) {
             return None;
         }
-        let outcome = self.timed(invocation.requester, spec, command, |this| {
+        let outcome = self.timed(&invocation.context, spec, command, |this| {
             if is_exec {
                 this.exec(session, invocation, command)
             } else {
@@ -102,14 +102,14 @@ impl Executor {
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(command).map(|it| it.2)),
             _ => vec![command.clone()],
         };
-        let limits = self.limits.per_request(header.caller.databases);
+        let limits = self.limits.per_request();
         let mut may_need_more = false;
-        let requester = Requester { user: header.caller.user, client: header.client };
+        let context = header.context;
         let name = spec.map_or("", |spec| spec.name);
-        let started = self.metrics.supervisor.start_command(requester.user, name);
+        let started = self.metrics.supervisor.start_command(context.user, name);
         let outcome = self.transact(
             Effects::Discarded,
-            Invocation { requester, ..Invocation::new(header.database, Prefetch::NotStarted) },
+            Invocation { context, prefetch: Prefetch::NotStarted, reach: Reach::Shard },
             &RangeSet::default(),
             None,
             |transaction, guards, scripts| {

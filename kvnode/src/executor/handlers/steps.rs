@@ -9,12 +9,12 @@ use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
 use ring::{Feature, PAGE_DATABASE, colocated_slot};
 use router_protocol::RangeRefusal;
-use router_protocol::{Version, legacy};
+use router_protocol::Version;
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::{
-    Admission, Grant, Lock, LockMode, Outcome, Request, Response, StepError, Ticket, TransactionId,
-    Wait,
+    Admission, Grant, Lock, LockMode, Origins, Outcome, PubSubCommand, Request, Response,
+    StepError, Ticket, TransactionId, Wait,
 };
 
 use super::transact::Prefetch;
@@ -185,7 +185,9 @@ impl Executor {
         for (key, database) in keys.zip(databases) {
             self.traffic.record(database, std::slice::from_ref(key));
         }
-        lock.keys.iter().for_each(|(key, _)| self.data.evictor.touch(key, now_ms));
+        if !lock.options.is_no_touch {
+            lock.keys.iter().for_each(|(key, _)| self.data.evictor.touch(key, now_ms));
+        }
         let max_growth = [Growth::Data, Growth::Incidental]
             .into_iter()
             .find(|growth| self.data.has_space_for(*growth))
@@ -247,7 +249,7 @@ impl Executor {
     }
 
     /// Returns the encoded reply to a pub/sub command, without publishing anything.
-    fn answer(&mut self, query: &Command) -> Result<Bytes, NotRun> {
+    fn answer(&mut self, query: &PubSubCommand) -> Result<Bytes, NotRun> {
         let result = self.stage_message(query);
         self.data.broker.take_staged();
         let reply = match result {
@@ -259,20 +261,14 @@ impl Executor {
         Ok(encoded.freeze())
     }
 
-    fn stage_message(&mut self, command: &Command) -> Result<Reply, NotRun> {
+    fn stage_message(&mut self, message: &PubSubCommand) -> Result<Reply, NotRun> {
+        let PubSubCommand { context, command } = message;
         let id = lookup(command.name()).map(|spec| spec.id);
         let id = id
             .filter(|id| matches!(id, Id::Publish | Id::SPublish | Id::PubSub))
             .ok_or(MALFORMED)?;
-        let mut command = command.clone();
-        let databases = legacy::unmark(std::slice::from_mut(&mut command));
-        messaging::stage(
-            id,
-            &command,
-            &mut self.data.broker,
-            &self.range_table,
-            self.limits.per_request(databases),
-        )
+        let limits = self.limits.per_request();
+        messaging::stage(id, command, context, &mut self.data.broker, &self.range_table, limits)
     }
 
     /// Runs a step of the commit, and leaves its messages staged. Everything that can fail comes
@@ -280,25 +276,32 @@ impl Executor {
     fn apply_step(
         &mut self,
         id: TransactionId,
-        request: Request,
+        mut request: Request,
         now_ms: u64,
     ) -> Result<(Response, Wait), NotRun> {
         if let Request::Commit { messages, .. } = &request {
             for message in messages {
-                match KeyEvent::from_command(message) {
+                match KeyEvent::from_command(&message.command) {
                     Some(event) => self.data.broker.stage_event(&event),
                     None => drop(self.stage_message(message)?),
                 }
             }
         }
+        let origins = match &mut request {
+            Request::Commit { origins, .. } | Request::Finish { origins, .. } => {
+                std::mem::take(origins)
+            }
+            _ => Origins::default(),
+        };
         let max_time = self.limits.max_transaction_time;
         let participant = &mut self.locks.participant;
         // LOCK has decided which keys are live, and has brought them into memory.
         let mut transaction =
             Transaction::new(&mut self.data, &self.captures, 0, max_time, OnCold::Wait);
+        transaction.origins = Some(&origins);
         match &request {
             Request::Commit { writes, .. } => transaction.stage_expiries(writes)?,
-            Request::Finish { outcome: Outcome::Committed, slots } => {
+            Request::Finish { outcome: Outcome::Committed, slots, .. } => {
                 for slot in slots {
                     transaction.stage_expiries(&participant.intent_writes(id, *slot))?;
                 }

@@ -2,8 +2,8 @@
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
+use router_protocol::RequestContext;
 use router_protocol::execution::{ExecutionTime, MIN_REPORTED_TIME, SAMPLING_INTERVAL};
-use runner::Requester;
 
 use crate::executor::{CommandOutcome, Executor, NotRun};
 
@@ -23,16 +23,16 @@ impl Executor {
     #[inline]
     pub(super) fn timed(
         &mut self,
-        requester: Requester,
+        context: &RequestContext,
         spec: &CommandSpec,
         command: &Command,
         run: impl FnOnce(&mut Self) -> Result<CommandOutcome, NotRun>,
     ) -> Result<CommandOutcome, NotRun> {
-        self.metrics.supervisor.check_client(requester.client)?;
+        self.metrics.supervisor.check_client(context.client)?;
         self.stopwatch.n_commands += 1;
         let is_sample = self.stopwatch.n_commands >= SAMPLING_INTERVAL;
         let started = (is_sample || !is_quick(spec.id, command))
-            .then(|| self.metrics.supervisor.start_command(requester.user, spec.name));
+            .then(|| self.metrics.supervisor.start_command(context.user, spec.name));
         let outcome = run(self);
         if let Some(started) = started {
             let duration = self.metrics.supervisor.finish_command(started);

@@ -2,9 +2,9 @@
 //! commands and rehearsals all run through [`Executor::transact`].
 
 use commands::CommandError;
-use resp::redis::OwnDatabases;
 use ring::RangeSet;
-use runner::{Requester, Scripts};
+use router_protocol::RequestContext;
+use runner::Scripts;
 use store::{BatchNo, RecordKey};
 
 use super::reach::Reach;
@@ -27,32 +27,10 @@ pub(crate) enum Prefetch {
 /// The circumstances in which one command runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Invocation {
-    /// The session's database, or the one in the request's header.
-    pub(super) database: u8,
+    /// That of the request's header, or else of its session.
+    pub(super) context: RequestContext,
     pub(super) prefetch: Prefetch,
     pub(super) reach: Reach,
-    /// The client that wants no invalidations for these writes, or 0.
-    pub(super) origin: u64,
-    pub(super) requester: Requester,
-    /// Whether the client has turned on CLIENT NO-TOUCH.
-    pub(super) is_no_touch: bool,
-    /// The databases to which the client's user is confined.
-    pub(super) databases: Option<OwnDatabases>,
-}
-
-impl Invocation {
-    /// An invocation that may use any keys of the shard.
-    pub(super) const fn new(database: u8, prefetch: Prefetch) -> Self {
-        Self {
-            database,
-            prefetch,
-            reach: Reach::Shard,
-            origin: 0,
-            requester: Requester { user: 0, client: 0 },
-            is_no_touch: false,
-            databases: None,
-        }
-    }
 }
 
 /// What happens to the writes and the published messages of a transaction.
@@ -83,7 +61,7 @@ impl Executor {
     pub(super) fn transact<'keys, T>(
         &mut self,
         effects: Effects,
-        Invocation { database, prefetch, origin, requester, is_no_touch, .. }: Invocation,
+        Invocation { context, prefetch, .. }: Invocation,
         blocked_ranges: &RangeSet,
         traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
         body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
@@ -95,7 +73,7 @@ impl Executor {
         };
         let now_ms = self.now_ms();
         let Self { data, range_table, captures, renames, locks, scripts, limits, .. } = self;
-        let hash = range_table.key_hash(database);
+        let hash = range_table.key_hash(context.database);
         let guards = Guards {
             hash,
             range_table,
@@ -106,11 +84,10 @@ impl Executor {
         };
         let mut transaction =
             Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
-        transaction.origin = origin;
-        transaction.is_no_touch = is_no_touch;
+        transaction.context = context;
         if effects != Effects::Direct {
             transaction.stage(limits.max_atomic_bytes);
-            scripts.start_request(requester);
+            scripts.start_request();
         }
 
         let mut result = body(&mut transaction, guards, scripts);
@@ -134,7 +111,7 @@ impl Executor {
             Err(reason) => return Err(reason),
         };
         for keys in traffic {
-            self.traffic.record(database, keys);
+            self.traffic.record(context.database, keys);
         }
         Ok(Finished { result, depends_on })
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ring::ClusterVersion;
 use router_protocol::feed::Event;
 use transactions::forwarding::Message;
 
@@ -60,10 +61,16 @@ impl Relay {
 
     /// Forwards a message from `feed`. It is dropped unless both its ends are members, but a worker
     /// is told if its requests have not reached their nominee.
-    pub(super) fn forward(&self, feed: u64, to: u64, payload: Bytes) -> Option<(u64, Event)> {
+    pub(super) fn forward(
+        &self,
+        feed: u64,
+        to: u64,
+        payload: Bytes,
+        version: ClusterVersion,
+    ) -> Option<(u64, Event)> {
         if self.workers.by_feed.contains_key(&feed) && !self.workers.feeds.contains_key(&to) {
             let answer = Message::decode(&payload)?.undeliverable()?;
-            return Some((feed, Event::Relayed { from: to, payload: answer.encode() }));
+            return Some((feed, Event::Relayed { from: to, payload: answer.encode(version) }));
         }
         let (from, target) =
             self.workers.route(feed, to).or_else(|| self.routers.route(feed, to))?;
@@ -85,17 +92,19 @@ mod tests {
 
     use super::*;
 
+    const VERSION: ClusterVersion = ClusterVersion::BASELINE;
+
     #[test]
     fn only_the_start_of_a_run_is_answered_for_a_nominee_that_has_gone() {
         let mut relay = Relay::default();
         relay.workers.insert(1, 10);
         let call = |action| {
             let call = Call { number: 7, floor: 7, stamp: Duration::ZERO, via: Point::MIN, action };
-            relay.forward(1, 20, Message::Call(call).encode())
+            relay.forward(1, 20, Message::Call(call).encode(VERSION), VERSION)
         };
         let status = Status::Done(Vec::new());
         let answer = Answer { number: 7, stamp: None, status, nominations: Vec::new() };
-        let event = Event::Relayed { from: 20, payload: Message::Answer(answer).encode() };
+        let event = Event::Relayed { from: 20, payload: Message::Answer(answer).encode(VERSION) };
         assert_eq!(call(Action::Start(Run::default())), Some((1, event)));
         assert_eq!([Action::Query, Action::Withdraw].map(call), [None, None]);
     }
@@ -106,9 +115,9 @@ mod tests {
         relay.workers.insert(1, 10);
         relay.workers.insert(2, 20);
         assert_eq!(relay.join(3, 20), [(3, Event::Routers(vec![20]))]);
-        assert_eq!(relay.forward(1, 20, "hello".into()).unwrap().0, 2);
+        assert_eq!(relay.forward(1, 20, "hello".into(), VERSION).unwrap().0, 2);
         assert_eq!(relay.leave(2), []);
-        assert_eq!(relay.forward(1, 20, "too late".into()), None);
+        assert_eq!(relay.forward(1, 20, "too late".into(), VERSION), None);
     }
 
     #[test]
@@ -120,9 +129,9 @@ mod tests {
         relay.join(3, 20);
         assert_eq!(relay.leave(2), []);
         let relayed = Event::Relayed { from: 10, payload: "hello".into() };
-        assert_eq!(relay.forward(1, 20, "hello".into()), Some((3, relayed)));
-        assert_eq!(relay.forward(2, 10, "from an abandoned feed".into()), None);
+        assert_eq!(relay.forward(1, 20, "hello".into(), VERSION), Some((3, relayed)));
+        assert_eq!(relay.forward(2, 10, "from an abandoned feed".into(), VERSION), None);
         assert_eq!(relay.leave(3), [(1, Event::Routers(vec![10]))]);
-        assert_eq!(relay.forward(1, 20, "too late".into()), None);
+        assert_eq!(relay.forward(1, 20, "too late".into(), VERSION), None);
     }
 }

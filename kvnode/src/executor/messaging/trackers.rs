@@ -37,11 +37,11 @@ impl Trackers {
 
     /// Notes a write by the client with the ID `origin`, which is 0 if it is unknown.
     #[inline]
-    pub(crate) fn on_write(&mut self, key: &RecordKey, origin: u64) {
+    pub(crate) fn on_write(&mut self, key: &RecordKey, origin: impl FnOnce() -> u64) {
         if !self.prefixes.is_empty()
             && let Some(database) = client_database(key)
         {
-            self.written.push((origin, database, key.clone()));
+            self.written.push((origin(), database, key.clone()));
         }
     }
 
@@ -96,11 +96,11 @@ mod tests {
     #[test]
     fn each_feed_hears_of_its_prefixes_grouped_by_writer() {
         let mut trackers = Trackers::default();
-        trackers.on_write(&RecordKey::new(b"a0"), 0);
+        trackers.on_write(&RecordKey::new(b"a0"), || 0);
         trackers.track(1, vec!["".into()]);
         trackers.track(2, vec!["a".into(), "c".into()]);
         for (key, origin) in [("a1", 0), ("b1", 0), ("a2", 7)] {
-            trackers.on_write(&RecordKey::new(key.as_bytes()), origin);
+            trackers.on_write(&RecordKey::new(key.as_bytes()), || origin);
         }
         let expected = [
             (1, invalidated(0, &["a1", "b1"])),
@@ -117,7 +117,7 @@ mod tests {
         let mut trackers = Trackers::default();
         trackers.track(1, vec!["".into()]);
         for _ in 0..5 {
-            trackers.on_write(&RecordKey::new(&[b'k'; MAX_EVENT_BYTES / 2]), 0);
+            trackers.on_write(&RecordKey::new(&[b'k'; MAX_EVENT_BYTES / 2]), || 0);
         }
         assert_eq!(trackers.take_events(ClusterVersion::V0_3).len(), 3);
     }
@@ -137,7 +137,7 @@ mod tests {
             trackers.track(1, vec!["".into()]);
             for database in [1, 2] {
                 let hash = ring::KeyHash { database, ..ring::KeyHash::default() };
-                trackers.on_write(&RecordKey::of(hash, b"k"), 0);
+                trackers.on_write(&RecordKey::of(hash, b"k"), || 0);
             }
             let events = trackers.take_events(version).into_iter();
             let received = events.filter_map(|(_, event)| Event::parse(&event.encode()));

@@ -99,8 +99,10 @@ fn a_range_of_a_collection_takes_one_rehearsal_for_each_level() {
     shard.evict();
     let line = "LRANGE q 100 499";
     let n_reads = [(); 4].map(|()| {
-        let reads =
-            shard.executor.rehearse(&Header::new(0, Caller::default()), &command(line)).cold_reads;
+        let reads = shard
+            .executor
+            .rehearse(&Header::new(RequestContext::anonymous(0)), &command(line))
+            .cold_reads;
         reads.iter().for_each(|read| drop(shard.store.read(&read.key, ReadMode::Prefetch)));
         reads.len()
     });

@@ -200,8 +200,8 @@ fn a_confined_script_stays_in_its_databases() {
     fixture.call("SET k v");
     let set = ring::DatabaseSet::from_bits(0b11);
     let own = resp::redis::OwnDatabases { set, has_private_channels: false };
-    let caller = Caller { databases: Some(own), ..Caller::default() };
-    fixture.client.header = Some(Header::new(0, caller));
+    let context = RequestContext { databases: Some(own), ..RequestContext::anonymous(0) };
+    fixture.client.header = Some(Header::new(context));
     for (call, expected) in [
         ("'MOVE', 'k', 2", "NOPERM"),
         ("'COPY', 'k', 'k', 'DB', 2", "NOPERM"),

@@ -7,8 +7,8 @@ mod steps;
 mod waiters;
 
 use ::transactions::{
-    Extent, Fetched, Grant, Lock, LockMode, LockOptions, Outcome, Priority, Request, Response,
-    Ticket, TransactionId, Write,
+    Extent, Fetched, Grant, Lock, LockMode, LockOptions, Origins, Outcome, Priority, PubSubCommand,
+    Request, Response, Ticket, TransactionId, Write,
 };
 use commands::Change;
 use router_protocol::RangeRefusal;
@@ -67,15 +67,20 @@ fn commit(ticket: Ticket, write: (RecordKey, Write), slots: &[Point]) -> Request
         growth: Growth::Data,
         slots: slots.to_vec(),
         messages: Vec::new(),
+        origins: Origins::default(),
     }
 }
 
 fn finish(name: &str) -> Request {
-    Request::Finish { outcome: Outcome::Committed, slots: vec![slot(name)] }
+    Request::Finish {
+        outcome: Outcome::Committed,
+        slots: vec![slot(name)],
+        origins: Origins::default(),
+    }
 }
 
 fn command_of(id: u64, request: &Request) -> Command {
-    Command::from_frame(&request.encode(TransactionId(id))).unwrap()
+    Command::from_frame(&request.encode(TransactionId(id), ring::ClusterVersion::NEWEST)).unwrap()
 }
 
 impl Fixture {

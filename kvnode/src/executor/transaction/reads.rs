@@ -93,9 +93,9 @@ impl Transaction<'_> {
         let has_expired = expiry_ms <= self.now_ms;
         if has_expired {
             self.data.stats.lookups.expired += 1;
-            let origin = std::mem::take(&mut self.origin);
+            let is_no_loop = std::mem::take(&mut self.context.is_no_loop);
             self.remove(key);
-            self.origin = origin;
+            self.context.is_no_loop = is_no_loop;
             notify(self, (EventClasses::EXPIRED, "expired"), key);
         }
         has_expired
@@ -118,9 +118,9 @@ impl Transaction<'_> {
         if let Some(fields) = FieldExpiry::of(key, entry.kind, &entry.value) {
             self.note_expiry(fields.last_ms);
         }
-        let origin = std::mem::take(&mut self.origin);
+        let is_no_loop = std::mem::take(&mut self.context.is_no_loop);
         let result = commands::expire_fields(self, key, entry, max_fields);
-        self.origin = origin;
+        self.context.is_no_loop = is_no_loop;
         match result {
             Ok(expired) => {
                 if !matches!(expired, ExpiredFields::None) {

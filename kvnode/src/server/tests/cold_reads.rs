@@ -7,7 +7,7 @@ use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
 use ring::{HashTags, Point};
 use router_protocol::legacy::INDEPENDENT;
-use router_protocol::{Caller, Header};
+use router_protocol::{Header, RequestContext};
 use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
 
@@ -278,7 +278,8 @@ fn a_router_is_refused_behind_a_command_that_has_timed_out() {
         let mut router = fill(server, 1).await;
         router.call(&format!("{}  RESP3 TXN 1000 MICROS 5", server.hello)).await;
         evict_and_stall(server);
-        let header = Header { point: Point::of(b"k0"), ..Header::new(0, Caller::default()) };
+        let header =
+            Header { point: Point::of(b"k0"), ..Header::new(RequestContext::anonymous(0)) };
         router.write(&header.encode()).await;
         router.check(&[("INCR k0", "-TRYAGAIN the disk is slow")]).await;
         server.engine.faults().cached_keys = None;

@@ -1,7 +1,8 @@
 //! Shell. Tests the wake-ups and the lazy commits of transactions across shards.
 
 use ::transactions::{
-    Extent, Lock, LockMode, LockOptions, Outcome, Priority, Request, Response, TransactionId, Write,
+    Extent, Lock, LockMode, LockOptions, Origins, Outcome, Priority, Request, Response,
+    TransactionId, Write,
 };
 use commands::Growth;
 use ring::Point;
@@ -16,7 +17,7 @@ async fn connect_router(server: &Harness) -> Client {
 }
 
 async fn step(router: &mut Client, request: Request) -> Response {
-    router.write(&request.encode(TransactionId(1))).await;
+    router.write(&request.encode(TransactionId(1), ring::ClusterVersion::NEWEST)).await;
     Response::decode(router.receive().await.unwrap().as_bytes().unwrap()).unwrap()
 }
 
@@ -43,7 +44,8 @@ async fn prepare_removal(router: &mut Client, key: &RecordKey) -> bool {
 }
 
 fn finish(key: &RecordKey) -> Request {
-    Request::Finish { outcome: Outcome::Committed, slots: vec![key.point().slot().start()] }
+    let slots = vec![key.point().slot().start()];
+    Request::Finish { outcome: Outcome::Committed, slots, origins: Origins::default() }
 }
 
 #[test]
@@ -74,7 +76,9 @@ fn a_lone_finish_replies_after_an_fsync_in_any_durability_mode() {
             let key = RecordKey::new(b"a");
             while !prepare_removal(&mut router, &key).await {}
             server.engine.faults().holds_syncs = true;
-            router.write(&finish(&key).encode(TransactionId(1))).await;
+            router
+                .write(&finish(&key).encode(TransactionId(1), ring::ClusterVersion::NEWEST))
+                .await;
             router.expect_silence(50).await;
             server.engine.resume();
             assert_eq!(router.receive().await.unwrap().as_bytes(), Some(&Response::Done.encode()));

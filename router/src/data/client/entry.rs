@@ -9,7 +9,7 @@ use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use router_protocol::{Caller, Header, alone, digests, routing_key};
+use router_protocol::{RequestContext, alone, digests, routing_key};
 use tokio::time::Instant;
 
 use super::halt::Halt;
@@ -29,8 +29,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
 pub(crate) struct PipelineEntry {
     pub(crate) protocol: Protocol,
-    pub(crate) database: u8,
-    pub(crate) caller: Caller,
+    pub(crate) context: RequestContext,
     /// Size of the command, in bytes.
     pub(crate) len: usize,
     /// The memory of the parts of the reply that have arrived, in bytes.
@@ -43,10 +42,6 @@ pub(crate) struct PipelineEntry {
     pub(crate) is_strict: bool,
     /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
     pub(crate) if_lost: Option<Halt>,
-    /// Whether the client tracks the keys that it reads.
-    pub(crate) is_tracked: bool,
-    /// Whether the client wants no invalidations for its own writes.
-    pub(crate) is_no_loop: bool,
     /// The high bits of the point of a command that has finished before an earlier one.
     pub(super) ran_at: Option<u32>,
     /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
@@ -168,12 +163,6 @@ pub(crate) fn full_frame<'a>(frame: &'a Bytes, pinned: Option<&ScriptSource>) ->
 }
 
 impl PipelineEntry {
-    /// The header that all of the command's requests start from.
-    #[inline]
-    pub(crate) const fn header(&self) -> Header {
-        Header::new(self.database, self.caller)
-    }
-
     /// Switches the session's database, if this is the reply to an EXEC that has selected one.
     #[inline]
     pub(super) fn apply_selection(&mut self, reply: &Rope, session: &mut Session) {
@@ -187,7 +176,7 @@ impl PipelineEntry {
 
     /// Recomputes the points of the keys after the hash function has changed.
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
-        let hash = KeyHash { database: self.database, ..hash };
+        let hash = KeyHash { database: self.context.database, ..hash };
         match &mut self.work {
             Work::One { frame, point, .. } => {
                 let key = Command::from_frame(frame).as_ref().and_then(routing_key);

@@ -117,7 +117,7 @@ impl PipelineEntry {
         };
         // Only a shard can list a colocated database, or knows versions and access times.
         let may_list = (spec.is_script() || spec.id == Id::Exec)
-            && routing.key_hash(self.database).is_colocated()
+            && routing.key_hash(self.context.database).is_colocated()
             && !self.is_cached_script();
         let needs_shard = may_list
             || spec.id == Id::Object
@@ -188,7 +188,7 @@ impl PipelineEntry {
     /// which keys it reads.
     #[inline]
     pub(crate) fn is_cached_script(&self) -> bool {
-        self.is_tracked
+        self.context.is_tracked
             && match &self.work {
                 Work::One { scope: Scope::Script(_) | Scope::Trial(_), .. } => true,
                 Work::Spanning(spanning) => spanning.script.is_some(),

@@ -7,7 +7,7 @@ use invariant::invariant;
 use planted::Bug;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
-use router_protocol::Caller;
+use router_protocol::RequestContext;
 
 use super::entry::{PipelineEntry, Timing, Work};
 use crate::commands::blocking::BlockingCommand;
@@ -201,7 +201,7 @@ impl Pipeline {
     /// Gives the command at this position the work that a new plan has chosen.
     pub(crate) fn replace_work(&mut self, position: usize, database: u8, work: Work) {
         let Some(entry) = self.entry(position) else { return };
-        entry.database = database;
+        entry.context.database = database;
         entry.work = work;
         entry.wait = None;
     }
@@ -224,7 +224,7 @@ impl Pipeline {
     pub(crate) fn push(
         &mut self,
         protocol: Protocol,
-        (database, caller): (u8, Caller),
+        context: RequestContext,
         len: usize,
         work: Work,
         timing: Timing,
@@ -232,8 +232,7 @@ impl Pipeline {
         self.command_bytes += len;
         self.entries.push_back(PipelineEntry {
             protocol,
-            database,
-            caller,
+            context,
             len,
             partial_bytes: 0,
             work,
@@ -241,8 +240,6 @@ impl Pipeline {
             drops_reply: false,
             is_strict: false,
             if_lost: None,
-            is_tracked: false,
-            is_no_loop: false,
             ran_at: None,
             selects: None,
             wait: None,
@@ -252,7 +249,7 @@ impl Pipeline {
     /// Appends a reply that is already known. The queue must not be empty.
     pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Rope) {
         self.reply_bytes += reply.n_bytes();
-        self.push(protocol, (0, Caller::default()), 0, Work::Done(reply), Timing::default());
+        self.push(protocol, RequestContext::anonymous(0), 0, Work::Done(reply), Timing::default());
     }
 
     /// Records a command's reply, and moves the replies that are now in order to `output`.
@@ -329,7 +326,7 @@ mod tests {
                 pinned: None,
             };
             let timing = Timing { command: Some(id), ..Timing::default() };
-            pipeline.push(Protocol::Resp2, (0, Caller::default()), 0, work, timing);
+            pipeline.push(Protocol::Resp2, RequestContext::anonymous(0), 0, work, timing);
         }
         pipeline.delays_publishing(1)
     }
@@ -346,7 +343,13 @@ mod tests {
                 sent: true,
                 pinned: None,
             };
-            pipeline.push(Protocol::Resp2, (0, Caller::default()), 3, work, Timing::default());
+            pipeline.push(
+                Protocol::Resp2,
+                RequestContext::anonymous(0),
+                3,
+                work,
+                Timing::default(),
+            );
         }
         pipeline
     }

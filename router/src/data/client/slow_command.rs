@@ -20,14 +20,14 @@ impl Client {
             return;
         }
         let thread = &state.thread;
-        let user = state.session.user_id();
-        thread.counters.users.0.lock().entry(user).or_default().execution_time += charged;
         let position = state.pipeline.position_of(sequence);
         // The command has left the pipeline if its client was disconnected.
         let is_pending = position < state.pipeline.len();
-        let Some(entry) = is_pending.then(|| state.pipeline.entry(position)).flatten() else {
-            return;
-        };
+        let entry = is_pending.then(|| state.pipeline.entry(position)).flatten();
+        // A later command of the pipeline may have logged in as another user.
+        let user = entry.as_ref().map_or(state.session.user_id(), |entry| entry.context.user);
+        thread.counters.users.0.lock().entry(user).or_default().execution_time += charged;
+        let Some(entry) = entry else { return };
         let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         entry.timing.execution_micros = entry.timing.execution_micros.saturating_add(micros);
         let duration = Duration::from_micros(entry.timing.execution_micros.into());
@@ -35,6 +35,11 @@ impl Client {
             return;
         }
         let Some(command) = reconstruct(entry.timing.command, &entry.work) else { return };
+        let user_name = if user == state.session.user_id() {
+            state.session.user_name().to_owned()
+        } else {
+            thread.accounts.names().remove(&user).unwrap_or_default()
+        };
         let finished_at = Duration::from_millis(thread.clock.unix_ms());
         thread.router.metrics.latency_monitor.lock().record(finished_at, duration);
         thread.router.metrics.slow_log.lock().record(SlowCommand {
@@ -44,8 +49,8 @@ impl Client {
             command,
             client: state.session.client_address().to_owned(),
             client_name: state.session.name().clone(),
-            user: state.session.user_name().to_owned(),
-            database: entry.database,
+            user: user_name,
+            database: entry.context.database,
         });
     }
 }

@@ -25,7 +25,7 @@ impl ClientState {
         if too_large.is_none() && self.thread.allows(Feature::Transactions) {
             return None;
         }
-        let hash = self.routing.key_hash(entry.database);
+        let hash = self.routing.key_hash(entry.context.database);
         match (split(&spanning.request, hash), too_large) {
             // A RENAME in steps is still atomic.
             (Ok(work), None) | (Ok(work @ Work::Task(_)), Some(_)) => {
@@ -43,7 +43,7 @@ impl ClientState {
                 }
                 self.thread.counters.transactions.failures.add(1);
                 self.thread.router.supervisor.record_abort(
-                    request.requester,
+                    *request.context(),
                     request.body().commands(),
                     String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
                 );
@@ -71,8 +71,7 @@ impl ClientState {
             return true;
         }
         let sequence = self.pipeline.sequence_of(position);
-        let mut sender =
-            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
         self.pipeline.entry(position).is_some_and(|entry| sender.offer_to_shard(entry, request))
     }
 }

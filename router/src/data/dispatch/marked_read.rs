@@ -42,13 +42,12 @@ impl ClientState {
         let sequence = self.pipeline.sequence_of(position);
         let Some(entry) = self.pipeline.entry(position) else { return false };
         let header = Header {
-            client: self.session.id(),
             is_independent: true,
             is_alone: true,
             is_repeat,
-            ..entry.header()
+            ..Header::new(entry.context)
         };
-        let hash = self.routing.key_hash(entry.database);
+        let hash = self.routing.key_hash(entry.context.database);
         let Work::Spanning(spanning) = &mut entry.work else { return false };
         let marks = &ctx.worker.transactions.marks;
         let is_due = |n_keys| {
@@ -59,8 +58,7 @@ impl ClientState {
         let for_reads = self.in_flight.choose_read_connections(false);
         let Some(groups) = group_by_shard(&mut gather, for_reads, ctx) else { return false };
         let mut read = MarkedRead::new(gather, Rc::clone(marks), is_repeat);
-        let mut sender =
-            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
         for (shard, (upstream, keys)) in groups {
             let header = header.with_mark(marks.borrow().of(shard));
             let frame = read.gather().frame(&keys);

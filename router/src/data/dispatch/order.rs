@@ -176,10 +176,7 @@ impl ClientState {
     ) -> Option<(Sender<'a>, &'a mut PipelineEntry)> {
         let sequence = self.pipeline.sequence_of(position);
         let entry = self.pipeline.entry(position)?;
-        Some((
-            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx),
-            entry,
-        ))
+        Some((Sender::new(sequence, &mut self.in_flight, &self.routing, ctx), entry))
     }
 
     fn send(&mut self, position: usize, ctx: &DispatchContext) -> Result<(), WaitReason> {
@@ -259,15 +256,19 @@ impl ClientState {
         }
         let Work::Task(task) = &mut entry.work else { return Ok(SendResult::Sent) };
         let Some(action) = task.start() else { return Ok(SendResult::Stalled) };
-        let mut sender =
-            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
         match action {
             Action::Rename(command) => {
-                (worker.spawn_rename)(command, entry.database, sender.start_request(0), worker);
+                (worker.spawn_rename)(
+                    command,
+                    entry.context.database,
+                    sender.start_request(0),
+                    worker,
+                );
             }
             Action::Function(command) => {
                 (worker.spawn_catalog_task)(
-                    Some((command, entry.caller)),
+                    Some((command, entry.context)),
                     sender.start_request(0),
                     worker,
                 );
@@ -325,8 +326,7 @@ impl ClientState {
         let overtakers = self.pipeline.overtakers();
         for position in run {
             let sequence = self.pipeline.sequence_of(position);
-            let mut sender =
-                Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+            let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
             let Some(entry) = self.pipeline.entry(position) else { continue };
             if entry.is_passable_message() {
                 continue;
@@ -354,6 +354,9 @@ impl ClientState {
         }
         let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
         let sequence = self.pipeline.sequence_of(position);
+        let Some(context) = self.pipeline.entry(position).map(|entry| entry.context) else {
+            return SendResult::Sent;
+        };
         let reply = loop {
             if let Err(reply) = check_messaging(ctx.worker) {
                 break reply;
@@ -397,14 +400,8 @@ impl ClientState {
                     let register = || Waiter::new(ctx.worker.messaging.add_waiter(ctx.client));
                     let waiter = self.waiter.get_or_insert_with(register);
                     self.retry.pause_until(None);
-                    let mut sender = Sender::new(
-                        self.session.id(),
-                        sequence,
-                        &mut self.in_flight,
-                        &self.routing,
-                        ctx,
-                    );
-                    match sender.send_attempt(blocking, mode, waiter, &self.session) {
+                    let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+                    match sender.send_attempt(blocking, mode, waiter, context) {
                         Ok(()) => return SendResult::Stalled,
                         Err(reason) => blocking.on_failure(reason),
                     }

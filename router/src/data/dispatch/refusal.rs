@@ -19,7 +19,7 @@ pub(super) fn refusal(
     // itself writes through `POST /pipeline`, and its libraries go beside the markers.
     if thread.is_restoring.get()
         && !connection.is_pipeline()
-        && entry.database != MARKER_DATABASE
+        && entry.context.database != MARKER_DATABASE
         && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
     {
         return Some(RESTORING.to_owned());

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use resp::Protocol;
-use resp::redis::{Reply, Session};
+use resp::redis::Reply;
 use ring::{Feature, Point};
 use router_protocol::attempt::{self, Mode};
-use router_protocol::{Caller, Header};
+use router_protocol::{Header, RequestContext};
 use runner::{Body, Request};
 
 use super::DispatchContext;
@@ -40,7 +40,6 @@ pub(super) enum SendResult {
 /// Sends the requests of one command, and counts them as in flight. Its caller has established that
 /// the order of the pipeline allows this.
 pub(super) struct Sender<'a> {
-    client_id: u64,
     sequence: u64,
     in_flight: &'a mut InFlight,
     routing: &'a Routing,
@@ -49,13 +48,12 @@ pub(super) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub(super) const fn new(
-        client_id: u64,
         sequence: u64,
         in_flight: &'a mut InFlight,
         routing: &'a Routing,
         ctx: &'a DispatchContext<'a>,
     ) -> Self {
-        Self { client_id, sequence, in_flight, routing, ctx }
+        Self { sequence, in_flight, routing, ctx }
     }
 
     /// Counts a request as in flight, and returns where its outcome must be delivered.
@@ -68,7 +66,7 @@ impl<'a> Sender<'a> {
     #[inline]
     fn header(&self, entry: &PipelineEntry) -> Header {
         let has_documents = self.ctx.worker.thread.router.documents.is_on();
-        Header { client: self.client_id, has_documents, ..entry.header() }
+        Header { has_documents, ..Header::new(entry.context) }
     }
 
     /// Sends as many unsent parts as possible. With `trust_table`, those for frozen ranges wait.
@@ -81,7 +79,7 @@ impl<'a> Sender<'a> {
         let &DispatchContext { client, worker, now } = self.ctx;
         let for_reads = self.in_flight.choose_read_connections(entry.writes());
         let mut header = self.header(entry);
-        let PipelineEntry { work, wait, is_no_loop, .. } = entry;
+        let PipelineEntry { work, wait, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
         }
@@ -94,7 +92,6 @@ impl<'a> Sender<'a> {
                 header.point = *point;
                 header.is_key_point = *scope == Scope::Key;
                 header.is_independent = self.in_flight.count() == 0;
-                header.is_no_loop = *is_no_loop;
                 let to = self.start_request(0);
                 if *scope == Scope::Key {
                     upstream.send(&header, frame, to, *writes, now);
@@ -192,20 +189,14 @@ impl<'a> Sender<'a> {
     }
 
     /// Hands a request to the transaction service.
-    pub(super) fn submit(&mut self, mut request: Request) {
-        let client_id = self.client_id;
-        request.requester.client = client_id;
+    pub(super) fn submit(&mut self, request: Request) {
+        let RequestContext { client, is_tracked, .. } = *request.context();
         let to = self.start_request(0);
-        let track = request.is_tracked.then(|| -> Track {
+        let track = is_tracked.then(|| -> Track {
             let worker = Rc::clone(self.ctx.worker);
-            Box::new(move |key| worker.messaging.caches.track(client_id, [key].into_iter()))
+            Box::new(move |key| worker.messaging.caches.track(client, [key].into_iter()))
         });
-        self.ctx.worker.transactions.submit(Submission {
-            track,
-            client_id,
-            request: Arc::new(request),
-            to,
-        });
+        self.ctx.worker.transactions.submit(Submission { track, request: Arc::new(request), to });
     }
 
     /// Sends a spanning request to the shard that owns all its keys, which needs no
@@ -260,11 +251,9 @@ impl<'a> Sender<'a> {
         blocking: &mut BlockingCommand,
         mode: Mode,
         waiter: &mut Waiter,
-        session: &Session,
+        context: RequestContext,
     ) -> Result<(), WaitReason> {
         let worker = self.ctx.worker;
-        let hash = self.routing.key_hash(session.database());
-        let databases = worker.thread.databases_of(session);
         let points = || blocking.points.iter().copied();
         let needs_transaction = blocking.avoids_shard()
             || !worker.table().has_one_owner(points())
@@ -272,14 +261,12 @@ impl<'a> Sender<'a> {
         if mode == Mode::Peek || !needs_transaction || !worker.thread.allows(Feature::Transactions)
         {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
-            let caller = Caller { user: session.user_id(), databases, is_no_touch: false };
-            let header = Header { client: self.client_id, ..Header::new(hash.database, caller) };
-            return self.send_to_shards(blocking, mode, waiter, header);
+            return self.send_to_shards(blocking, mode, waiter, Header::new(context));
         }
         points().try_for_each(|point| connection(worker, point, false).map(drop))?;
         blocking.path = Path::Transaction;
         let body = Body::Attempt(mode, blocking.command.clone());
-        self.submit(worker.transactions.request(hash, body, databases));
+        self.submit(worker.transactions.request(context, self.routing.key_hash(0), body));
         Ok(())
     }
 

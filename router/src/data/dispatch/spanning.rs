@@ -43,9 +43,6 @@ pub(super) fn request_of(
         ClientRequest::Command(command) => Body::Command(command),
         ClientRequest::Transaction(transaction) => Body::Exec(transaction),
     };
-    let hash = routing.key_hash(entry.database);
-    let mut request = worker.transactions.request(hash, body, entry.caller.databases);
-    request.is_tracked = entry.is_tracked;
-    request.requester.user = entry.caller.user;
+    let request = worker.transactions.request(entry.context, routing.key_hash(0), body);
     Some(request.with_catalog(|| worker.thread.scripts.functions.catalog()))
 }

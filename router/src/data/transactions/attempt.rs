@@ -213,12 +213,15 @@ impl<'a> Attempt<'a> {
             self.claim(&more, &rehearsal)?;
             needs = more;
         }
+        if self.options.is_no_touch {
+            Box::pin(self.touch(&rehearsal)).await?;
+        }
         thread.counters.transactions.skews.add(usize::from(rehearsal.has_skewed_clocks()));
         if !rehearsal.commit_wait(thread.clock.monotonic()).is_zero() {
             Box::pin(self.wait_for_clocks(&mut rehearsal)).await?;
         }
         let rehearsal_bytes = rehearsal.n_bytes();
-        let Finished { verdicts, writes, messages, tracked } =
+        let Finished { verdicts, writes, origins, messages, tracked } =
             rehearsal.finish(&mut hints.borrow_mut());
         self.record_writes(&writes);
         // The locks have yet to be confirmed, so no write can fall between the read and this.
@@ -237,7 +240,7 @@ impl<'a> Attempt<'a> {
         }
         let frame_bytes: usize = parts.values().flat_map(|it| &it.writes).map(write_bytes).sum();
         reserve(memory, rehearsal_bytes + frame_bytes)?;
-        Ok((verdicts, Commit::new(parts.into_values().collect(), messages)))
+        Ok((verdicts, Commit::new(parts.into_values().collect(), messages, origins)))
     }
 
     /// Gets what a rehearsal needs, which holds `held_bytes` of memory. It is `None` while it waits
@@ -394,7 +397,7 @@ impl<'a> Attempt<'a> {
         let yields = rehearsal.is_some() && self.yields_to_nominees();
         let kind = if yields { StepKind::YieldingLock } else { StepKind::Other };
         let Answer { result, contended, nominations } =
-            link.send(self.id, lock.encode(self.id), kind).await;
+            link.send(self.id, lock.encode(self.id, link.version()), kind).await;
         self.service.learn(&nominations);
         if let Some(point) = contended {
             self.service.record_conflict(keys_of(lock).filter(|key| key.point() == point));

@@ -309,10 +309,6 @@ pub(super) fn finish(
         if let Completion::Ran(reply) = &completion {
             service.backlogs.borrow_mut().record(&entry.job.request, reply);
         }
-        if let Origin::Client(to) = &entry.job.origin {
-            let time = entry.job.request.execution_time();
-            to.client.record_execution(to.sequence, time, time);
-        }
         completed.push((entry, completion));
     }
     service.scheduler.borrow_mut().finish(holder, unfinished);

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use ring::Point;
+use ring::{ClusterVersion, Point};
 use shell::clock::since_boot;
 use transactions::forwarding::Message;
 use transactions::{Nomination, WorkerId};
@@ -75,11 +75,12 @@ impl Transactions {
     fn send(&self, to: WorkerId, via: Point, message: &Message) -> bool {
         let mail = &self.thread.router.mail;
         if mail.is_local(to) {
-            mail.post(to, (self.thread.id, message.encode()));
+            // The workers of one process are of one release, whatever the cluster's version.
+            mail.post(to, (self.thread.id, message.encode(ClusterVersion::NEWEST)));
             return true;
         }
         let mut relays = self.relays.borrow_mut();
         let relay = relays.connect(via, &self.routes(), &self.thread);
-        relay.is_some_and(|relay| relay.send(to, message.encode()))
+        relay.is_some_and(|relay| relay.send(to, message.encode(self.thread.version.get())))
     }
 }

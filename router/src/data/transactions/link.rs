@@ -159,6 +159,11 @@ impl Link {
         &self.shard
     }
 
+    /// The cluster version, which decides how steps are encoded.
+    pub(super) fn version(&self) -> ring::ClusterVersion {
+        self.thread.version.get()
+    }
+
     /// Fails if a step would be refused, or would queue behind one that has waited for `patience`.
     pub(super) fn check(&self, patience: Duration, now: Instant) -> Result<(), Cause> {
         self.check_open()?;

@@ -45,7 +45,6 @@ pub(super) fn limits(config: &Config, max_value_bytes: usize) -> Limits {
         max_working_bytes: MAX_WORKING_BYTES.min(config.clients_bytes_max / 4),
         max_atomic_bytes: budget.max_written_bytes,
         max_transaction_time: config.script_time_max,
-        databases: None,
         has_documents: false,
         allows_prefix: true,
     }

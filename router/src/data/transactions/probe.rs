@@ -91,7 +91,7 @@ impl Probe<'_> {
         };
         let result = tokio::select! {
             biased;
-            answer = peer.locks.send(id, lock.encode(id), kind) => {
+            answer = peer.locks.send(id, lock.encode(id, peer.locks.version()), kind) => {
                 service.learn(&answer.nominations);
                 answer.result
             }

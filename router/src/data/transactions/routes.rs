@@ -70,7 +70,7 @@ impl Peer {
         let is_commit = matches!(request, Request::Commit { .. });
         link.send(
             id,
-            request.encode(id),
+            request.encode(id, link.version()),
             if is_commit { StepKind::Commit } else { StepKind::Other },
         )
     }

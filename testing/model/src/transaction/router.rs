@@ -10,7 +10,7 @@ use planted::Bug;
 use ring::Point;
 use transactions::WorkerId;
 use transactions::forwarding::{
-    Action, Answer, Call, Ledger, MAX_SILENCE, Reaction, Run, RunId, Status,
+    Action, Answer, Call, Executed, Ledger, MAX_SILENCE, Reaction, Run, RunId, Status,
 };
 
 use super::history::History;
@@ -105,7 +105,8 @@ impl Router {
 
     /// Ends another router's run. Without a reply, that router runs the request itself.
     pub(super) fn complete(&mut self, run: RunId, reply: Option<Bytes>, now: Duration) {
-        if let Some((_, answer)) = self.ledger.complete(run, reply, now) {
+        let executed = reply.map(|reply| Executed { reply, cost: Duration::ZERO });
+        if let Some((_, answer)) = self.ledger.complete(run, executed, now) {
             self.answer(run.origin, answer);
         }
     }

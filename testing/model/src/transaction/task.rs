@@ -8,8 +8,8 @@ use commands::{Change, Growth};
 use planted::Bug;
 use transactions::forwarding::RunId;
 use transactions::{
-    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, LockOptions, POLL_INTERVAL,
-    Part, Priority, Request, Response, Ticket, TransactionId, Write,
+    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, LockOptions, Origins,
+    POLL_INTERVAL, Part, Priority, Request, Response, Ticket, TransactionId, Write,
 };
 
 use super::history::{Cell, Cells, History, Operation};
@@ -214,7 +214,7 @@ impl Task {
             let growth = if writes.is_empty() { Growth::None } else { Growth::Data };
             Part { shard: *shard, ticket: *ticket, writes, growth }
         });
-        Some(Commit::new(parts.collect(), Vec::new()))
+        Some(Commit::new(parts.collect(), Vec::new(), Origins::default()))
     }
 
     fn conclude(&mut self, outcome: &CommitOutcome<()>, history: &mut History) {

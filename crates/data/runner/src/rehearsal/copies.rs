@@ -13,7 +13,7 @@ use store::RecordKey;
 use transactions::{Extent, Fetched, Filter, LockMode};
 
 use super::clock::Clock;
-use super::misses::{BOOKKEEPING_BYTES, Misses, RECORD_BYTES, filter_bytes, key_bytes};
+use super::misses::{BOOKKEEPING_BYTES, Misses, QueryId, RECORD_BYTES, filter_bytes, key_bytes};
 use super::pages::CopiedTree;
 use super::round::{Exchange, Responses, Scan, Scanned};
 
@@ -65,8 +65,8 @@ pub(super) struct Copies {
     pub(super) trees: BTreeMap<PageRange, CopiedTree>,
     /// What WATCH compares.
     pub(super) versions: BTreeMap<RecordKey, i64>,
-    /// The replies to queries, by their frames.
-    pub(super) answers: BTreeMap<Bytes, Reply>,
+    /// The replies to queries.
+    pub(super) answers: BTreeMap<QueryId, Reply>,
     /// Whether the budget has run out once. No value is fetched just in case after that.
     pub(super) has_dropped_values: bool,
     /// The memory that [`Self::drop_values`] frees.
@@ -138,8 +138,8 @@ impl Copies {
         self.versions.extend(lock.watched.iter().cloned().zip(grant.versions));
         for (query, answer) in lock.queries.iter().zip(grant.answers) {
             let reply = Value::parse(&answer).map_or(Reply::Null, reply_of);
-            self.other_bytes += RECORD_BYTES + query.raw().len() + reply.n_bytes();
-            self.answers.insert(query.raw().clone(), reply);
+            self.other_bytes += RECORD_BYTES + query.command.raw().len() + reply.n_bytes();
+            self.answers.insert(QueryId::of(query), reply);
         }
     }
 

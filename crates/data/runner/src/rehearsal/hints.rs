@@ -46,12 +46,11 @@ impl Hints {
     pub(super) fn first_needs(&self, requests: &[Arc<Request>]) -> Needs {
         let mut keys = Vec::with_capacity(requests.iter().map(|it| it.keys().len()).sum());
         let mut queries = Misses::default();
-        let calls =
-            requests.iter().flat_map(|it| it.calls().map(move |call| (call, it.databases())));
-        for (call, databases) in calls {
+        let calls = requests.iter().flat_map(|it| it.calls().map(move |call| (call, it.context())));
+        for (call, context) in calls {
             keys.extend(call.keys.iter().enumerate().map(|(at, key)| (key, extent_of(call, at))));
             if call.spec.kind == Kind::PubSub {
-                queries.add_query(query_of(call.spec.id, call.command, databases));
+                queries.add_query(query_of(call.spec.id, call.command, *context));
             }
         }
         let watched = requests.iter().flat_map(|request| request.watched());

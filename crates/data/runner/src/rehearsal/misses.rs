@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::Id;
-use resp::redis::OwnDatabases;
 use ring::{PageRange, Point};
-use router_protocol::legacy;
+use router_protocol::RequestContext;
 use store::RecordKey;
-use transactions::{Extent, Filter};
+use transactions::{Extent, Filter, PubSubCommand};
 
 use super::round::{Needs, Scan};
 
@@ -17,6 +16,17 @@ use super::round::{Needs, Scan};
 pub(super) const RECORD_BYTES: usize = 32;
 /// The further memory that it takes in the structures of a rehearsal.
 pub(super) const BOOKKEEPING_BYTES: usize = 160;
+
+/// What the reply to a query depends on: its frame, and the confinement of its user.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueryId(Bytes, Option<(u16, bool)>);
+
+impl QueryId {
+    pub(super) fn of(PubSubCommand { context, command }: &PubSubCommand) -> Self {
+        let confinement = context.databases.map(|own| (own.set.bits(), own.has_private_channels));
+        Self(command.raw().clone(), confinement)
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Misses {
@@ -27,8 +37,8 @@ pub(super) struct Misses {
     pub(super) written: BTreeSet<Point>,
     /// For each page, the number of requests that have missed it.
     pub(super) pages: BTreeMap<(PageRange, u64), usize>,
-    /// Pub/sub commands, by their frames, whose reply was taken to be 0.
-    pub(super) queries: BTreeMap<Bytes, Command>,
+    /// Pub/sub commands whose reply was taken to be 0.
+    pub(super) queries: BTreeMap<QueryId, PubSubCommand>,
     /// Where to start listing, and how many keys to examine.
     pub(super) scans: BTreeMap<(Filter, Point), usize>,
     /// The size of their copies, as far as it is known.
@@ -66,9 +76,9 @@ impl Misses {
         }
     }
 
-    pub(super) fn add_query(&mut self, query: Command) {
-        let n_bytes = RECORD_BYTES + query.raw().len();
-        if self.queries.insert(query.raw().clone(), query).is_none() {
+    pub(super) fn add_query(&mut self, query: PubSubCommand) {
+        let n_bytes = RECORD_BYTES + query.command.raw().len();
+        if self.queries.insert(QueryId::of(&query), query).is_none() {
             self.n_bytes += n_bytes;
         }
     }
@@ -122,11 +132,11 @@ pub(super) fn filter_bytes(filter: &Filter) -> usize {
 }
 
 /// Returns a command with the same reply as a user's pub/sub command, but without its message.
-pub(super) fn query_of(id: Id, command: &Command, databases: Option<OwnDatabases>) -> Command {
-    let query = if id == Id::PubSub {
+pub(super) fn query_of(id: Id, command: &Command, context: RequestContext) -> PubSubCommand {
+    let command = if id == Id::PubSub {
         Command::new(&command.args().collect::<Vec<_>>())
     } else {
         Command::new(&[command.name(), command.arg(1).unwrap_or_default(), b""])
     };
-    legacy::mark(&query, databases).unwrap_or(query)
+    PubSubCommand { context, command }
 }

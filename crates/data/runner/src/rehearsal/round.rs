@@ -3,10 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use resp::Command;
 use ring::{Point, RangeSet};
 use store::RecordKey;
-use transactions::{Extent, Filter, Grant, Lock};
+use transactions::{Extent, Filter, Grant, Lock, PubSubCommand};
 
 /// A round asks for this many missed keys at a time, so that shards serve other clients in between.
 pub(super) const MAX_PART_KEYS: usize = 8_192;
@@ -25,7 +24,7 @@ pub struct Needs {
     /// Pages to fetch. One must not be requested before its head, if that is among the keys.
     pub pages: Vec<RecordKey>,
     /// Pub/sub commands, which any shard can answer.
-    pub queries: Vec<Command>,
+    pub queries: Vec<PubSubCommand>,
     /// Parts of the ring to list.
     pub scans: Vec<Scan>,
     /// The keys that have been written, and so need exclusive locks, in ascending order.

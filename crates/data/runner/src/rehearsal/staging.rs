@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use commands::{Change, Growth};
-use resp::Command;
 use ring::{PageRange, Point};
 use shell::rng::SplitMix64;
 use store::RecordKey;
-use transactions::Write;
+use transactions::{Origins, PubSubCommand, Write};
 
 use super::misses::{BOOKKEEPING_BYTES, RECORD_BYTES, key_bytes};
 use super::{Finished, Verdict};
@@ -28,6 +27,8 @@ pub(super) struct Mark {
 struct Staged {
     write: Write,
     growth: Growth,
+    /// The origin that all writes to the key have in common, or 0.
+    origin: u64,
     /// The position in the undo log of what the writing request has replaced.
     undo: usize,
 }
@@ -37,7 +38,7 @@ pub(super) struct Staging {
     writes: BTreeMap<RecordKey, Staged>,
     /// What each request's first write to a key has replaced.
     undo_log: Vec<(RecordKey, Option<Staged>)>,
-    messages: Vec<Command>,
+    messages: Vec<PubSubCommand>,
     /// Includes the undo log.
     n_bytes: usize,
     request_start: Mark,
@@ -141,12 +142,12 @@ impl Staging {
         })
     }
 
-    pub(super) fn write(&mut self, key: &RecordKey, write: Write, growth: Growth) {
+    pub(super) fn write(&mut self, key: &RecordKey, write: Write, growth: Growth, origin: u64) {
         let undo = self.undo_log.len();
         match self.writes.entry(key.clone()) {
             Entry::Vacant(entry) => {
                 self.n_bytes += write_bytes(key, &write);
-                entry.insert(Staged { write, growth, undo });
+                entry.insert(Staged { write, growth, origin, undo });
                 self.undo_log.push((key.clone(), None));
             }
             Entry::Occupied(entry) => {
@@ -154,21 +155,23 @@ impl Staging {
                 let write = followed_by(&staged.write, write);
                 let growth =
                     if write == Write::Remove { growth } else { growth.max(staged.growth) };
+                let origin = if origin == staged.origin { origin } else { 0 };
                 self.n_bytes += write_bytes(key, &write);
                 if staged.undo < self.request_start.n_undos {
-                    let replaced = std::mem::replace(staged, Staged { write, growth, undo });
+                    let replaced =
+                        std::mem::replace(staged, Staged { write, growth, origin, undo });
                     self.undo_log.push((key.clone(), Some(replaced)));
                 } else {
                     self.n_bytes -= write_bytes(key, &staged.write);
-                    *staged = Staged { write, growth, undo: staged.undo };
+                    *staged = Staged { write, growth, origin, undo: staged.undo };
                 }
             }
         }
     }
 
-    pub(super) fn publish(&mut self, command: &Command) {
-        self.n_bytes += RECORD_BYTES + command.raw().len();
-        self.messages.push(command.clone());
+    pub(super) fn publish(&mut self, message: PubSubCommand) {
+        self.n_bytes += RECORD_BYTES + message.command.raw().len();
+        self.messages.push(message);
     }
 
     pub(super) fn finish(
@@ -176,8 +179,10 @@ impl Staging {
         verdicts: Vec<Verdict>,
         tracked: Vec<(usize, RecordKey)>,
     ) -> Finished {
+        let attributed = self.writes.iter().filter(|(_, staged)| staged.origin != 0);
+        let origins = Origins(attributed.map(|(key, it)| (key.point(), it.origin)).collect());
         let writes = self.writes.into_iter().map(|(key, it)| (key, it.write, it.growth));
-        Finished { verdicts, writes: writes.collect(), messages: self.messages, tracked }
+        Finished { verdicts, writes: writes.collect(), origins, messages: self.messages, tracked }
     }
 }
 

@@ -13,6 +13,7 @@ use commands::Entry;
 use resp::Protocol;
 use resp::redis::{Transaction, WatchedKey};
 use ring::{DatabaseSet, HashTags, KeyHash, RingRange};
+use router_protocol::RequestContext;
 use transactions::{Fetched, Grant, Lock, LockMode, LockOptions, Priority, Ticket};
 
 use super::*;
@@ -20,8 +21,8 @@ use crate::Limits;
 
 const HASH: KeyHash =
     KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
+const CONTEXT: RequestContext = RequestContext::anonymous(HASH.database);
 const LIMITS: Limits = Limits {
-    databases: None,
     has_documents: true,
     allows_prefix: true,
     max_value_bytes: 1 << 20,
@@ -55,6 +56,7 @@ struct Fixture {
     rounds: Vec<Lock>,
     writes: Vec<(RecordKey, Write, Growth)>,
     messages: Vec<Command>,
+    origins: Origins,
 }
 
 impl Fixture {
@@ -75,6 +77,7 @@ impl Fixture {
             rounds: Vec::new(),
             writes: Vec::new(),
             messages: Vec::new(),
+            origins: Origins::default(),
         }
     }
 
@@ -174,7 +177,8 @@ impl Fixture {
             self.grant(&mut rehearsal, needs);
         }
         self.commit_wait = rehearsal.commit_wait(Duration::from_micros(self.now));
-        let Finished { verdicts, writes, messages, .. } = rehearsal.finish(&mut self.hints);
+        let Finished { verdicts, writes, origins, messages, .. } =
+            rehearsal.finish(&mut self.hints);
         let locked = self.rounds.iter().flat_map(|lock| {
             lock.keys.iter().filter(|(key, _)| lock.mode_of(key.point()) == LockMode::Exclusive)
         });
@@ -191,7 +195,8 @@ impl Fixture {
             }
         }
         self.writes = writes;
-        self.messages = messages;
+        self.messages = messages.into_iter().map(|message| message.command).collect();
+        self.origins = origins;
         verdicts.iter().map(show).collect()
     }
 
@@ -232,13 +237,13 @@ fn command(line: &str) -> Command {
 }
 
 fn plain(line: &str) -> Request {
-    Request::new(HASH, Body::Command(command(line)), LIMITS)
+    Request::new(CONTEXT, HASH, Body::Command(command(line)), LIMITS)
 }
 
 /// A script without declared keys, in which `call` stands for `redis.call`.
 fn script(text: &str) -> Request {
     let text = format!("local call = redis.call {text}");
-    Request::new(HASH, Body::Command(Command::new(&["EVAL", &text, "0"])), LIMITS)
+    Request::new(CONTEXT, HASH, Body::Command(Command::new(&["EVAL", &text, "0"])), LIMITS)
 }
 
 fn exec(watched: &[(&'static str, u64)], lines: &[&str]) -> Request {
@@ -246,7 +251,7 @@ fn exec(watched: &[(&'static str, u64)], lines: &[&str]) -> Request {
         |&(key, version): &(&'static str, u64)| WatchedKey::new(key.into(), version.cast_signed());
     let commands = lines.iter().copied().map(command).collect();
     let transaction = Transaction::new(watched.iter().map(watch).collect(), commands);
-    Request::new(HASH, Body::Exec(transaction), LIMITS)
+    Request::new(CONTEXT, HASH, Body::Exec(transaction), LIMITS)
 }
 
 /// Numbers of 100 digits, so that ten of them fill a page.

@@ -14,17 +14,17 @@ use resp::Command;
 use resp::commands::{Id, Kind};
 use resp::redis::{Blocking, Reply};
 use ring::KeyHash;
+use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
-use router_protocol::legacy;
 use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey};
 use tokio::time::Instant;
-use transactions::Extent;
+use transactions::{Extent, PubSubCommand};
 
 use super::Budget;
 use super::clock::RunTime;
 use super::copies::Copies;
-use super::misses::{Misses, query_of};
+use super::misses::{Misses, QueryId, query_of};
 use super::staging::Staging;
 use crate::attempt::{Found, attempt};
 use crate::backend::Backend;
@@ -61,6 +61,8 @@ pub(super) struct View<'a> {
     now_ms: u64,
     /// The keys that scripts have read, if the request is tracked.
     pub(super) tracked: BTreeSet<RecordKey>,
+    /// The keys that count as accessed for eviction, if they are wanted.
+    pub(super) touched: Option<BTreeSet<RecordKey>>,
     waiting: Option<Waiting<'a>>,
     random: SplitMix64,
     time_limit: TimeLimit,
@@ -140,6 +142,7 @@ impl<'a> View<'a> {
             time,
             now_ms: time.micros / 1_000,
             tracked: BTreeSet::new(),
+            touched: None,
             waiting: None,
             random,
             time_limit,
@@ -249,6 +252,10 @@ impl<'a> View<'a> {
 }
 
 impl Backend for View<'_> {
+    fn context(&self) -> &RequestContext {
+        self.request.context()
+    }
+
     fn hash(&self) -> KeyHash {
         self.hash
     }
@@ -285,7 +292,7 @@ impl Backend for View<'_> {
     }
 
     fn admit(&mut self, call: Call<'_>, _: Option<&RecordKey>) -> Result<(), CommandError> {
-        if self.request.is_tracked && call.spec.kind == Kind::Read {
+        if self.context().is_tracked && call.spec.kind == Kind::Read {
             self.tracked.extend(call.keys.iter().cloned());
         }
         self.n_script_calls = self.n_script_calls.saturating_add(1);
@@ -304,6 +311,11 @@ impl Backend for View<'_> {
         }
         if let Some(key) = call.keys.first() {
             self.use_clock_of(key);
+        }
+        if let Some(touched) = &mut self.touched
+            && request.context().touches_keys(call.spec)
+        {
+            touched.extend(call.keys.iter().cloned());
         }
         let growth = call.growth(std::mem::take(&mut self.script_has_written));
         self.command = CommandState::new(call.spec.change(call.command), growth);
@@ -333,24 +345,18 @@ impl Backend for View<'_> {
         }
     }
 
-    fn publish(
-        &mut self,
-        id: Id,
-        command: &Command,
-        limits: Limits,
-    ) -> Result<Reply, CommandError> {
-        let query = query_of(id, command, limits.databases);
-        if !self.copies.answers.contains_key(query.raw()) {
+    fn publish(&mut self, id: Id, command: &Command, _: Limits) -> Result<Reply, CommandError> {
+        let context = *self.context();
+        let query = query_of(id, command, context);
+        let query_id = QueryId::of(&query);
+        if !self.copies.answers.contains_key(&query_id) {
             self.miss(|misses| misses.add_query(query.clone()))?;
         }
-        let reply = self.copies.answers.get(query.raw()).cloned().unwrap_or(Reply::Integer(0));
+        let reply = self.copies.answers.get(&query_id).cloned().unwrap_or(Reply::Integer(0));
         match reply {
             _ if id == Id::PubSub => {}
             Reply::Error(text) => return Err(CommandError::Limit(text)),
-            _ => {
-                let marked = legacy::mark(command, limits.databases);
-                self.staging.publish(marked.as_ref().unwrap_or(command));
-            }
+            _ => self.staging.publish(PubSubCommand { context, command: command.clone() }),
         }
         Ok(reply)
     }

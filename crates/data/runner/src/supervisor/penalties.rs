@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use router_protocol::RequestContext;
 use router_protocol::workload::Culprit;
-
-use super::Requester;
 
 /// The CPU time of a script that has a penalty.
 pub(super) const SHORT_LIMIT: Duration = Duration::from_millis(250);
@@ -53,18 +52,18 @@ impl Penalties {
     /// Decides on a call. The script's name and the time are needed only if its user has a penalty.
     pub(super) fn judge(
         &mut self,
-        requester: Requester,
+        context: RequestContext,
         script: impl FnOnce() -> String,
         now: impl FnOnce() -> Duration,
     ) -> Verdict {
-        let Some(penalty) = self.0.get_mut(&requester.user) else { return Verdict::Usual };
+        let Some(penalty) = self.0.get_mut(&context.user) else { return Verdict::Usual };
         let now = now();
         let is_over = now >= penalty.trial_at.min(penalty.overrun_at + QUIET_TIME);
-        if is_over || penalty.spared_client == Some(requester.client) {
+        if is_over || penalty.spared_client == Some(context.client) {
             return Verdict::Usual;
         }
         // The requests of unknown users may come from any application.
-        let n_scripts = if requester.user == 0 { 0 } else { penalty.scripts.len() };
+        let n_scripts = if context.user == 0 { 0 } else { penalty.scripts.len() };
         let is_at_fault = n_scripts >= MAX_SCRIPTS || penalty.scripts.contains(&script());
         penalty.spared_client.take_if(|_| is_at_fault);
         if is_at_fault && now < penalty.overrun_at + PAUSE {
@@ -80,21 +79,20 @@ impl Penalties {
     /// does not affect its own client.
     pub(super) fn record(
         &mut self,
-        requester: Requester,
+        context: RequestContext,
         script: String,
         may_retry: bool,
         now: Duration,
     ) {
         self.expire(now);
-        let penalty = self.0.entry(requester.user).or_insert_with(|| Penalty {
+        let penalty = self.0.entry(context.user).or_insert_with(|| Penalty {
             scripts: BTreeSet::new(),
             latest_script: String::new(),
             trial_at: now,
             overrun_at: now,
             spared_client: None,
         });
-        penalty.spared_client =
-            (may_retry && penalty.scripts.is_empty()).then_some(requester.client);
+        penalty.spared_client = (may_retry && penalty.scripts.is_empty()).then_some(context.client);
         if now >= penalty.trial_at {
             penalty.trial_at = now + TRIAL_INTERVAL;
         }
@@ -123,16 +121,17 @@ mod tests {
     use super::Verdict::{Refused, ShortLimit, Usual};
     use super::*;
 
-    const FIRST: Requester = Requester { user: 7, client: 1 };
-    const SECOND: Requester = Requester { user: 7, client: 2 };
+    const FIRST: RequestContext =
+        RequestContext { user: 7, client: 1, ..RequestContext::anonymous(0) };
+    const SECOND: RequestContext = RequestContext { client: 2, ..FIRST };
 
     fn judge(
         penalties: &mut Penalties,
-        requester: Requester,
+        context: RequestContext,
         script: &str,
         now: Duration,
     ) -> Verdict {
-        penalties.judge(requester, || script.to_owned(), || now)
+        penalties.judge(context, || script.to_owned(), || now)
     }
 
     #[test]
@@ -140,17 +139,17 @@ mod tests {
         let mut penalties = Penalties::default();
         penalties.record(FIRST, "a".into(), true, Duration::ZERO);
         assert_eq!(penalties.culprits(), []);
-        for (requester, script, now, verdict) in [
+        for (context, script, now, verdict) in [
             (SECOND, "b", Duration::ZERO, Usual),
-            (Requester { user: 8, client: 3 }, "a", Duration::ZERO, Usual),
+            (RequestContext { user: 8, client: 3, ..FIRST }, "a", Duration::ZERO, Usual),
             (FIRST, "a", Duration::ZERO, Usual),
             (SECOND, "a", Duration::ZERO, Refused),
             (FIRST, "a", Duration::ZERO, Refused),
             (SECOND, "a", PAUSE, ShortLimit),
             (SECOND, "a", QUIET_TIME, Usual),
         ] {
-            let judged = judge(&mut penalties, requester, script, now);
-            assert_eq!(judged, verdict, "{requester:?} {script} {now:?}");
+            let judged = judge(&mut penalties, context, script, now);
+            assert_eq!(judged, verdict, "{context:?} {script} {now:?}");
         }
         assert_eq!(penalties.culprits(), [Culprit { user: 7, request: "a".into() }]);
     }
@@ -187,7 +186,7 @@ mod tests {
     #[test]
     fn a_killed_script_gets_no_retry_and_unknown_users_share_no_penalty() {
         let mut penalties = Penalties::default();
-        let unknown = Requester::default();
+        let unknown = RequestContext::anonymous(0);
         for script in ["a", "b"] {
             penalties.record(unknown, script.into(), false, Duration::ZERO);
             assert_eq!(judge(&mut penalties, unknown, script, Duration::ZERO), Refused);

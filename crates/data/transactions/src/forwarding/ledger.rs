@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use planted::Bug;
 use ring::Point;
 
-use super::{Action, Answer, Call, LEASE, Run, Status};
+use super::{Action, Answer, Call, Executed, LEASE, Run, Status};
 use crate::nominations::{Nomination, WorkerId};
 
 /// How long a silent origin is remembered, with the replies that it has not acknowledged.
@@ -167,20 +166,20 @@ impl Ledger {
         self.records.entry(id).and_modify(|record| record.lease_ends_at = None);
     }
 
-    /// Ends the next request of a run. One without a reply has had no effect, and the same must
+    /// Ends the next request of a run. One without a result has had no effect, and the same must
     /// hold for those after it. After the last one, returns the answer and its [`Call::via`].
     pub fn complete(
         &mut self,
         id: RunId,
-        reply: Option<Bytes>,
+        executed: Option<Executed>,
         now: Duration,
     ) -> Option<(Point, Answer)> {
         let record = self.records.get_mut(&id)?;
         record.n_unfinished = record.n_unfinished.checked_sub(1)?;
-        if let (Status::Done(replies), Some(reply)) = (&mut record.result, reply) {
-            record.reply_bytes += reply.len();
-            self.n_bytes += reply.len();
-            replies.push(reply);
+        if let (Status::Done(results), Some(executed)) = (&mut record.result, executed) {
+            record.reply_bytes += executed.reply.len();
+            self.n_bytes += executed.reply.len();
+            results.push(executed);
         }
         if record.n_unfinished > 0 {
             return None;

@@ -2,6 +2,7 @@
 
 use commands::Growth;
 use resp::Command;
+use router_protocol::RequestContext;
 
 use super::{point, puts};
 use crate::*;
@@ -39,7 +40,7 @@ fn round(commit: &mut TestCommit, expected: &str, replies: &[Reply]) {
 
 fn prepared() -> TestCommit {
     let parts = vec![part(1, &[10, 11]), part(2, &[20]), part(3, &[30])];
-    let mut commit = Commit::new(parts, Vec::new());
+    let mut commit = Commit::new(parts, Vec::new(), Origins::default());
     round(&mut commit, "prepare 2, prepare 3", &[DONE, DONE]);
     assert_eq!(commit.take_outcome(), None);
     commit
@@ -64,7 +65,8 @@ fn reads_are_confirmed_in_one_round() {
     for (reply, outcome) in
         [(DONE, CommitOutcome::Committed), (Ok(Response::Revoked), CommitOutcome::Conflict)]
     {
-        let mut commit = Commit::new(vec![part(1, &[]), part(2, &[])], Vec::new());
+        let mut commit =
+            Commit::new(vec![part(1, &[]), part(2, &[])], Vec::new(), Origins::default());
         round(&mut commit, "prepare 1, prepare 2", &[DONE, reply]);
         assert_eq!(commit.take_outcome(), Some(outcome));
         round(&mut commit, "", &[]);
@@ -73,14 +75,17 @@ fn reads_are_confirmed_in_one_round() {
 
 #[test]
 fn messages_need_a_commit_even_without_writes() {
-    let mut commit = Commit::new(vec![part(1, &[])], vec![Command::new(&["PUBLISH", "a", "b"])]);
+    let command = Command::new(&["PUBLISH", "a", "b"]);
+    let message = PubSubCommand { context: RequestContext::anonymous(0), command };
+    let mut commit = Commit::new(vec![part(1, &[])], vec![message], Origins::default());
     round(&mut commit, "commit 1", &[LOST]);
     assert_eq!(commit.take_outcome(), Some(CommitOutcome::Unknown));
 }
 
 #[test]
 fn an_unanswered_prepare_aborts() {
-    let mut commit = Commit::new(vec![part(1, &[10]), part(2, &[20])], Vec::new());
+    let mut commit =
+        Commit::new(vec![part(1, &[10]), part(2, &[20])], Vec::new(), Origins::default());
     round(&mut commit, "prepare 1", &[LOST]);
     assert_eq!(commit.take_outcome(), Some(CommitOutcome::Failed("lost")));
     round(&mut commit, "abort 1, abort 2", &[DONE, LOST]);

@@ -5,7 +5,9 @@ use commands::{Change, Entry, Growth, Value};
 use proptest::prelude::*;
 use proptest::sample::select;
 use resp::Command;
-use ring::Point;
+use resp::redis::OwnDatabases;
+use ring::{ClusterVersion, DatabaseSet, Point};
+use router_protocol::RequestContext;
 use store::{Kind, RecordKey};
 
 use super::{key, point, puts};
@@ -35,6 +37,27 @@ fn command() -> impl Strategy<Value = Command> {
     prop::collection::vec(bytes(), 1..4).prop_map(|args| Command::new(&args))
 }
 
+fn pubsub() -> impl Strategy<Value = PubSubCommand> {
+    let fields = any::<(u8, u32, u64, Option<(u16, bool)>, [bool; 3])>();
+    (fields, command()).prop_map(|((database, user, client, own, flags), command)| {
+        let [is_no_touch, is_no_loop, is_tracked] = flags;
+        let databases = own.map(|(bits, has_private_channels)| OwnDatabases {
+            set: DatabaseSet::from_bits(bits),
+            has_private_channels,
+        });
+        let context = RequestContext {
+            database,
+            user,
+            client,
+            databases,
+            is_no_touch,
+            is_no_loop,
+            is_tracked,
+        };
+        PubSubCommand { context, command }
+    })
+}
+
 fn entry() -> impl Strategy<Value = Entry> {
     (select(Kind::ALL.to_vec()), bytes(), any::<Option<u64>>(), any::<u64>())
         .prop_map(|(kind, value, expiry_ms, version)| Entry { kind, value, expiry_ms, version })
@@ -58,7 +81,8 @@ fn fetched() -> impl Strategy<Value = Fetched> {
 }
 
 fn payload(request: &Request) -> Bytes {
-    let command = Command::parse(&request.encode(TransactionId(7))).unwrap();
+    let command =
+        Command::parse(&request.encode(TransactionId(7), ClusterVersion::NEWEST)).unwrap();
     assert!(command.name_is("RINGKV.TXN"));
     command.arg_bytes(1).unwrap()
 }
@@ -78,7 +102,7 @@ proptest! {
         keys in list((any_key(), select(vec![Extent::Nothing, Extent::Header, Extent::Whole]))),
         watched in list(any_key()),
         pages in list(any_key()),
-        queries in list(command()),
+        queries in list(pubsub()),
         shared in list(any_point()),
     ) {
         let ticket = ticket.map(Ticket);
@@ -88,8 +112,10 @@ proptest! {
             Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes, options };
         check_request(Request::Lock(lock.clone()));
         let candidate = Candidate { worker: WorkerId(1), since_micros: Some(2), is_willing: true };
-        let options = LockOptions { shared, candidate: Some(candidate), is_tentative: false };
-        check_request(Request::Lock(Lock { options, ..lock }));
+        let options = LockOptions { shared, candidate: Some(candidate), is_tentative: false, is_no_touch: false };
+        check_request(Request::Lock(Lock { options: options.clone(), ..lock.clone() }));
+        let request = Request::Lock(Lock { options: LockOptions { is_no_touch: true, ..options }, ..lock });
+        prop_assert_eq!(Request::decode(&payload(&request)), Some((TransactionId(7), request)));
     }
 
     #[test]
@@ -99,7 +125,8 @@ proptest! {
         writes in list((any_key(), write())),
         growth in growth(),
         slots in list(any_point()),
-        messages in list(command()),
+        messages in list(pubsub()),
+        origins in list((any_point(), any::<u64>())).prop_map(Origins),
         outcome in select(vec![Outcome::Committed, Outcome::Aborted]),
     ) {
         let intent = Stored::Intent { home, writes: writes.clone() };
@@ -107,8 +134,8 @@ proptest! {
             prop_assert_eq!(Stored::decode(&stored.encode()), Some(stored));
         }
         check_request(Request::Prepare { ticket, home, writes: writes.clone(), growth });
-        check_request(Request::Finish { outcome, slots: slots.clone() });
-        check_request(Request::Commit { ticket, home, writes, growth, slots, messages });
+        check_request(Request::Finish { outcome, slots: slots.clone(), origins: origins.clone() });
+        check_request(Request::Commit { ticket, home, writes, growth, slots, messages, origins });
         let filter = Filter { database: 3, options: vec!["TYPE".into()], only_counts: true };
         check_request(Request::List(List { filter, ranges: vec![home.slot()], max_keys: 300 }));
         check_request(Request::Forget { home });

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::point;
 use crate::forwarding::*;
 use crate::nominations::{CONFLICT_THRESHOLD, Contention, MAX_CREDIT, MAX_JOINT_TERM};
@@ -98,8 +96,9 @@ fn running() -> Ledger {
 fn a_run_starts_once_however_late_it_is_repeated() {
     let mut ledger = running();
     assert_eq!(status(ledger.receive(RUN.origin, start(), NOW)), Some(Status::Running));
-    assert_eq!(ledger.complete(RUN, Some("reply".into()), NOW), None);
-    let done = Status::Done(vec![Bytes::from("reply")]);
+    let executed = Executed { reply: "reply".into(), cost: Duration::from_millis(3) };
+    assert_eq!(ledger.complete(RUN, Some(executed.clone()), NOW), None);
+    let done = Status::Done(vec![executed]);
     assert_eq!(ledger.complete(RUN, None, NOW).unwrap().1.status, done);
     assert_eq!(status(ledger.receive(RUN.origin, start(), NOW)), Some(done));
     ledger.receive(RUN.origin, Call { number: 6, floor: 6, ..call(Action::Ping) }, NOW);

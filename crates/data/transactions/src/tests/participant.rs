@@ -78,12 +78,17 @@ impl Shard {
             growth: Growth::Data,
             slots: vec![point(99)],
             messages: Vec::new(),
+            origins: Origins::default(),
         };
         self.step(id, request).map(|effects| effects.response)
     }
 
     fn apply(&mut self, id: u64, slot: u16) -> Result<Vec<(RecordKey, Write)>, StepError> {
-        let request = Request::Finish { outcome: Outcome::Committed, slots: vec![point(slot)] };
+        let request = Request::Finish {
+            outcome: Outcome::Committed,
+            slots: vec![point(slot)],
+            origins: Origins::default(),
+        };
         self.step(id, request).map(|effects| effects.writes)
     }
 

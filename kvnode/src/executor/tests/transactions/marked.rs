@@ -11,7 +11,8 @@ const OUTDATED: &str = "(nil)";
 
 impl Fixture {
     fn send_marked(&mut self, line: &str, mark: Mark, is_repeat: bool) -> CommandOutcome {
-        let header = Header { is_alone: true, is_repeat, ..Header::new(0, Caller::default()) };
+        let header =
+            Header { is_alone: true, is_repeat, ..Header::new(RequestContext::anonymous(0)) };
         self.router.version = Version::NEWEST;
         self.router.header = Some(header.with_mark(mark));
         let outcome = self.run_as_router(line);

@@ -66,7 +66,7 @@ fn a_lock_has_other_threads_read_its_cold_records() {
     assert!(matches!(shard.run_step(1, &request), CommandOutcome::Hold(Hold::Read)));
     for read in shard
         .executor
-        .rehearse(&Header::new(0, Caller::default()), &command_of(1, &request))
+        .rehearse(&Header::new(RequestContext::anonymous(0)), &command_of(1, &request))
         .cold_reads
     {
         shard.store.read(&read.key, ReadMode::Prefetch).unwrap();
@@ -91,6 +91,7 @@ fn a_revoked_commit_changes_and_publishes_nothing() {
     let mut shard = shard();
     shard.call("SET a 1");
     let publish = command("PUBLISH channel text");
+    let publish = PubSubCommand { context: RequestContext::anonymous(0), command: publish };
     let grant = shard.grant(1, Lock { queries: vec![publish.clone()], ..lock_of([key("a")]) });
     assert_eq!(grant.answers, [":0\r\n"]);
     assert_eq!(shard.step(1, &Request::Resolve { home: slot("a") }), Response::Undecided);
@@ -101,6 +102,7 @@ fn a_revoked_commit_changes_and_publishes_nothing() {
         growth: Growth::None,
         slots: Vec::new(),
         messages: vec![publish.clone()],
+        origins: Origins::default(),
     };
     assert_eq!(shard.step(1, &request(grant.ticket)), Response::Revoked);
     assert_eq!((shard.call("PTTL a"), shard.executor.metrics.published.get()), ("-1".into(), 0));

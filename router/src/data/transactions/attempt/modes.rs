@@ -1,4 +1,5 @@
-//! Shell. Decides which of an attempt's locks are shared, and what it says about nominations.
+//! Shell. Decides which of an attempt's locks are shared, which count as accesses for eviction, and
+//! what it says about nominations.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use commands::Growth;
 use ring::{Feature, Point};
 use runner::{Needs, Rehearsal};
 use store::RecordKey;
-use transactions::{Candidate, Lock, LockMode, LockOptions, Write};
+use transactions::{Candidate, Extent, Lock, LockMode, LockOptions, Write};
 
 use super::{AbortReason, Attempt, needing};
 use crate::PipelineOrder;
@@ -60,6 +61,8 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
         shared: Vec::new(),
         candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
         is_tentative: batch.mode == LockMode::Soft && jobs().any(|it| it.request.is_tentative()),
+        is_no_touch: thread.allows(Feature::RequestContext)
+            && jobs().any(|job| job.request.context().is_no_touch),
     }
 }
 
@@ -110,6 +113,19 @@ impl Attempt<'_> {
             lock.options.shared = lock.points().filter(|point| shared.contains(point)).collect();
             lock.options.shared.sort_unstable();
         }
+    }
+
+    /// Counts the accesses of a batch in which some request has NO-TOUCH. Only the finished
+    /// rehearsal knows who has used which key, so this takes a round of its own, if there are any.
+    pub(super) async fn touch(&self, rehearsal: &Rehearsal) -> Result<(), AbortReason> {
+        let keys = rehearsal.touched().into_iter().map(|key| (key.clone(), Extent::Nothing));
+        let needs = Needs { keys: keys.collect(), ..Needs::default() };
+        if needs.keys.is_empty() {
+            return Ok(());
+        }
+        let mut locks = self.divide(needs, Some(rehearsal))?;
+        locks.values_mut().for_each(|lock| lock.options.is_no_touch = false);
+        self.lock(locks, rehearsal.n_bytes(), Some(rehearsal)).await.map(drop)
     }
 
     /// Remembers which of the locked keys are among the `writes`, which are in ascending order.

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ring::{KeyHash, Point};
-use router_protocol::legacy;
+use ring::Point;
 use runner::Verdict;
 use shell::clock::since_boot;
 use tokio::time::sleep;
 use transactions::WorkerId;
-use transactions::forwarding::{Answer, Call, Forwarded, Message, Reaction, Run, RunId, Status};
+use transactions::forwarding::{
+    Answer, Call, Executed, Forwarded, Message, Reaction, Run, RunId, Status,
+};
 
 use super::directory::STAMP_LIFETIME;
 use super::packing::unpack;
@@ -57,16 +57,14 @@ impl Transactions {
         let mut n_bytes = 0;
         let mut jobs = Vec::with_capacity(run.requests.len());
         thread.scripts.insert_all(&run.scripts);
-        for Forwarded { database, form, mut commands, undeclared, spans_shards } in run.requests {
-            let databases = legacy::unmark(&mut commands);
+        for Forwarded { context, form, mut commands, undeclared, spans_shards } in run.requests {
             thread.scripts.include_scripts(&mut commands).ok_or(Status::MissingScript)?;
             n_bytes += commands.iter().map(|command| command.raw().len()).sum::<usize>();
             if n_bytes > max_bytes {
                 return Err(DECLINED);
             }
             let body = unpack(form, commands).ok_or(DECLINED)?;
-            let request =
-                self.request(KeyHash { database, ..thread.key_hash.get() }, body, databases);
+            let request = self.request(context, thread.key_hash.get(), body);
             let request = request.with_catalog(|| thread.scripts.functions.catalog());
             if !request.has_bound_libraries() {
                 return Err(DECLINED);
@@ -80,8 +78,9 @@ impl Transactions {
         let is_read_mostly = |point| thread.router.write_history.is_read_mostly(point);
         let nominations = self.directory.borrow().nominations(points, is_read_mostly, now);
         self.ledger.borrow_mut().accept(id, jobs.len(), n_bytes, nominations);
-        let client = thread.next_client_id();
-        jobs.into_iter().for_each(|job| self.enqueue(client, job));
+        // The run has a queue of its own: the ID of an HTTP client is unique only in its router.
+        let queue = thread.next_client_id();
+        jobs.into_iter().for_each(|job| self.enqueue(queue, job));
         Ok(())
     }
 
@@ -136,13 +135,13 @@ impl Transactions {
         }
     }
 
-    /// Ends the next request of a run. Without a reply, its origin runs it.
+    /// Ends the next request of a run. Without a result, its origin runs it.
     pub(in crate::data::transactions) fn complete_forwarded(
         &self,
         id: RunId,
-        reply: Option<Bytes>,
+        executed: Option<Executed>,
     ) {
-        let finished = self.ledger.borrow_mut().complete(id, reply, since_boot());
+        let finished = self.ledger.borrow_mut().complete(id, executed, since_boot());
         if let Some((via, answer)) = finished {
             self.answer(id.origin, via, answer);
         }

@@ -14,7 +14,7 @@ use shell::clock::since_boot;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use transactions::WorkerId;
-use transactions::forwarding::{Action, Answer, Call, MAX_SILENCE, Message, Run, Status};
+use transactions::forwarding::{Action, Answer, Call, Executed, MAX_SILENCE, Message, Run, Status};
 
 use super::directory::Contact;
 use super::packing::pack;
@@ -93,10 +93,14 @@ struct Forward {
 impl Forward {
     async fn run(mut self, holder: HolderId) {
         let service = &self.service;
-        let mut completions = match self.replies().await {
-            Some(replies) => {
-                service.thread.counters.transactions.forwards.add(replies.len());
-                replies.into_iter().map(|reply| Some(Completion::Ran(reply))).collect()
+        let mut completions = match self.results().await {
+            Some(results) => {
+                service.thread.counters.transactions.forwards.add(results.len());
+                let complete = |(entry, Executed { reply, cost }): (&Entry<Job>, Executed)| {
+                    entry.job.request.add_execution_time(cost);
+                    Some(Completion::Ran(reply))
+                };
+                self.entries.iter().zip(results).map(complete).collect()
             }
             None if planted::is(Bug::RetryForwardedWrites) => Vec::new(),
             None => in_doubt(service, &self.entries, self.entries.len(), NOMINEE),
@@ -107,8 +111,8 @@ impl Forward {
         finish(service, holder, self.entries, completions);
     }
 
-    /// Returns the replies to the first requests, or `None` if the outcome of all is unknown.
-    async fn replies(&self) -> Option<Vec<Bytes>> {
+    /// Returns the results of the first requests, or `None` if the outcome of all is unknown.
+    async fn results(&self) -> Option<Vec<Executed>> {
         let contact = || self.service.directory.borrow().contact(self.nominee, since_boot());
         if contact() == Contact::Unknown {
             self.call(Action::Ping, Duration::ZERO).await;
@@ -123,8 +127,8 @@ impl Forward {
             if run.scripts.iter().map(Bytes::len).sum::<usize>() > MAX_RUN_SCRIPT_BYTES {
                 break;
             }
-            if let Status::Done(replies) = self.call(Action::Start(run), stamp).await? {
-                return Some(replies);
+            if let Status::Done(results) = self.call(Action::Start(run), stamp).await? {
+                return Some(results);
             }
         }
         Some(Vec::new())

@@ -7,7 +7,6 @@ use resp::Command;
 use resp::redis::{Transaction, WatchedKey, script_sha};
 use router_protocol::attempt::Mode;
 use router_protocol::digests::SCRIPT_BYTES;
-use router_protocol::legacy;
 use runner::Body;
 use transactions::forwarding::{Form, Forwarded, Run};
 
@@ -26,12 +25,9 @@ pub(super) fn pack<'a>(jobs: impl Iterator<Item = &'a Job>) -> Run {
             Body::Attempt(Mode::First, _) => Form::FirstAttempt,
             Body::Attempt(..) => Form::LaterAttempt,
         };
-        let commands = body.commands().iter().map(|command| {
-            let command = abbreviate(command, &mut digests);
-            legacy::mark(&command, job.request.databases()).unwrap_or(command)
-        });
+        let commands = body.commands().iter().map(|command| abbreviate(command, &mut digests));
         Forwarded {
-            database: job.request.hash().database,
+            context: *job.request.context(),
             form,
             commands: commands.collect(),
             undeclared: job.undeclared.clone(),

@@ -61,7 +61,8 @@ fn commands_without_keys_run_in_a_transaction() {
 fn only_an_attempt_that_is_no_peek_pops() {
     let mut data = Fixture::new();
     data.batch(["RPUSH b x", "XADD s 3 a b"].map(plain));
-    let attempt = |mode, line| Request::new(HASH, Body::Attempt(mode, command(line)), LIMITS);
+    let attempt =
+        |mode, line| Request::new(CONTEXT, HASH, Body::Attempt(mode, command(line)), LIMITS);
     let pops = [Mode::Peek, Mode::Retry, Mode::First].map(|mode| attempt(mode, "BRPOP a b 0"));
     assert_eq!(pops.each_ref().map(Request::is_read_only), [true, false, false]);
     assert_eq!(data.batch(pops), ["+READY", "b x", "+WAITING"]);
@@ -141,4 +142,22 @@ fn only_a_write_upgrades_a_shared_lock() {
     let timed = "call('GET', 'shared2') call('TIME') return call('INCR', 'shared2')";
     assert_eq!(data.batch([plain("INCR shared2"), script(timed)]), [":1", ":2"]);
     assert_eq!(data.rounds.len(), 2);
+}
+
+#[test]
+fn a_write_has_an_origin_only_if_nobody_else_has_changed_its_key() {
+    let no_loop = |client, line| {
+        let context = RequestContext { client, is_no_loop: true, ..CONTEXT };
+        Request::new(context, HASH, Body::Command(command(line)), LIMITS)
+    };
+    let mut data = Fixture::new();
+    let first = no_loop(1, "MSET a 1 b 1 c 1 d 1");
+    data.batch([
+        plain("SET a 0"),
+        first,
+        no_loop(2, "INCR b"),
+        plain("DEL c"),
+        no_loop(1, "INCR d"),
+    ]);
+    assert_eq!(data.origins, Origins(vec![(key("d").point(), 1)]));
 }

@@ -38,7 +38,12 @@ fn a_collection_moves_to_a_colocated_database() {
     let mut data = filled("RPUSH l");
     let in_database = |database, line| {
         let hash = KeyHash { colocated: DatabaseSet::from_iter([1]), database, ..HASH };
-        Request::new(hash, Body::Command(command(line)), LIMITS)
+        Request::new(
+            RequestContext::anonymous(hash.database),
+            hash,
+            Body::Command(command(line)),
+            LIMITS,
+        )
     };
     assert_eq!(data.one(in_database(0, "MOVE l 1")), ":1");
     let replies = data.batch([0, 1].map(|database| in_database(database, "LINDEX l 1500")));

@@ -1,7 +1,6 @@
 use resp::redis::MAX_SCRIPT_BYTES;
 
 use super::*;
-use crate::Requester;
 
 /// Stores the keys a to d, of which a transaction may read three and write two.
 fn tight() -> Fixture {
@@ -98,15 +97,16 @@ fn slow_to_compile() -> Request {
 #[test]
 fn compiling_counts_toward_the_time_limit_and_earns_a_penalty() {
     let mut data = Fixture::new();
-    let mut request = slow_to_compile();
-    request.limits.max_transaction_time = Duration::from_millis(50);
-    request.requester = Requester { user: 7, client: 1 };
+    let limits = Limits { max_transaction_time: Duration::from_millis(50), ..LIMITS };
+    let [first, second] = [1, 2].map(|client| {
+        let context = RequestContext { user: 7, client, ..CONTEXT };
+        Request::new(context, HASH, slow_to_compile().body().clone(), limits)
+    });
     let started = thread_time();
-    let reply = data.one(request.clone());
+    let reply = data.one(first);
     assert!(reply.contains("takes too long to compile"), "{reply}");
     assert!(thread_time() - started < Duration::from_secs(1));
-    request.requester.client = 2;
-    let reply = data.one(request);
+    let reply = data.one(second);
     assert!(reply.contains("was not started"), "{reply}");
 }
 

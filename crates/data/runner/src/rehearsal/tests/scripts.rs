@@ -63,7 +63,10 @@ fn a_script_that_needs_all_its_declared_values_takes_few_rounds() {
                 return n";
     let keys = elements(0..100);
     let args: Vec<_> = ["EVAL", text, "100"].into_iter().chain(keys.split(' ')).collect();
-    assert_eq!(data.one(Request::new(HASH, Body::Command(Command::new(&args)), LIMITS)), ":100");
+    assert_eq!(
+        data.one(Request::new(CONTEXT, HASH, Body::Command(Command::new(&args)), LIMITS)),
+        ":100"
+    );
     assert_eq!(data.rounds.len(), 1 + DECLARED_VALUES_ROUND);
 }
 
@@ -92,7 +95,7 @@ fn a_call_by_reference_has_the_flags_of_its_script() {
         let digests = texts.iter().map(|text| script_sha(text.as_bytes()));
         let references = digests.map(|sha| command(&format!("EVALSHA {sha} 1 b")));
         let transaction = Transaction::new(Vec::new(), evals.chain(references).collect());
-        Request::new(HASH, Body::Exec(transaction), LIMITS)
+        Request::new(CONTEXT, HASH, Body::Exec(transaction), LIMITS)
     };
     assert!(request(&[reader]).is_read_only());
     assert_eq!(Fixture::new().one(request(&[reader])), ":1 :1");

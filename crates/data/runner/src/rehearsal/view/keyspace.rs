@@ -6,7 +6,7 @@ use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value, notify};
 use resp::redis::{EventClasses, KeyEvent};
 use ring::{ClusterVersion, PageRange};
 use store::{FieldExpiry, Kind, RecordHeader, RecordKey, StoreError};
-use transactions::{Extent, Fetched, Write};
+use transactions::{Extent, Fetched, PubSubCommand, Write};
 
 use super::{Lookup, NO_VERSION, Sight, View};
 use crate::limits::{DISK_FULL, too_many_writes};
@@ -102,7 +102,8 @@ impl View<'_> {
             return false;
         };
         if self.copies.may_write {
-            self.stage(key, Write::Remove);
+            // Even the client that finds the key expired must hear of it.
+            self.stage_from(0, key, Write::Remove);
             events.iter().for_each(|event| notify(self, *event, key));
         }
         true
@@ -136,12 +137,16 @@ impl View<'_> {
     }
 
     fn stage(&mut self, key: &RecordKey, write: Write) {
+        self.stage_from(self.request.context().origin(), key, write);
+    }
+
+    fn stage_from(&mut self, origin: u64, key: &RecordKey, write: Write) {
         if self.command.sight != Sight::Everything {
             return;
         }
         if key.as_page().is_some() {
             // The head has the lock, and needs the same room on the same disk.
-            return self.staging.write(key, write, Growth::None);
+            return self.staging.write(key, write, Growth::None, 0);
         }
         let growth = if write == Write::Remove { Growth::None } else { self.command.growth };
         let request = self.request;
@@ -157,7 +162,7 @@ impl View<'_> {
             self.misses.add_key(key, Extent::Nothing, copied.map(|_| 0));
             self.misses.written.insert(key.point());
         }
-        self.staging.write(key, write, growth);
+        self.staging.write(key, write, growth, origin);
     }
 }
 
@@ -269,7 +274,8 @@ impl Keyspace for View<'_> {
 
     fn emit(&mut self, event: KeyEvent) {
         if self.command.sight == Sight::Everything {
-            self.staging.publish(&event.to_command());
+            let context = *self.request.context();
+            self.staging.publish(PubSubCommand { context, command: event.to_command() });
         }
     }
 

@@ -1,0 +1,214 @@
+//! The fixture that sends a rule's requests along each route, at each cluster version.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+
+use resp::Command;
+use ring::ClusterVersion;
+use router::{Config, Router};
+use shard_api::UsersFile;
+use tempfile::TempDir;
+use testkit::{Client, until};
+
+use crate::http::request;
+use crate::world::{World, key_in, part};
+
+/// Each case has keys and users of its own, so that it finds no figures or penalties of others.
+const MAX_CASES: usize = 30;
+const ROLES: [(&str, &str); 4] =
+    [("app", "write"), ("other", "write"), ("reader", "read"), ("tenant", "write:0")];
+const N_CONTENDERS: usize = 4;
+
+/// Where a request runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    OneShard,
+    AcrossShards,
+    /// Across shards, on another router.
+    Forwarded,
+}
+
+pub(super) const ALL_ROUTES: &[Route] = &[Route::OneShard, Route::AcrossShards, Route::Forwarded];
+
+/// Checks a rule on every route at version 0.6, and on those where release 0.5.0 has it at 0.5.
+pub(super) fn check(routes_at_0_5: &[Route], rule: impl Fn(&mut Case<'_>)) {
+    for (version, routes) in
+        [(ClusterVersion::V0_6, ALL_ROUTES), (ClusterVersion::V0_5, routes_at_0_5)]
+    {
+        let cluster = Cluster::start(version);
+        let mut numbers = 0..MAX_CASES;
+        for &route in routes {
+            println!("{route:?} at {version:?}");
+            let was_routed = |number| {
+                let mut case = Case::new(&cluster, route, number);
+                rule(&mut case);
+                case.was_routed
+            };
+            // A nomination is only a hint, so a case in which a request has stayed is repeated.
+            assert!(cluster.during_contention(route, || numbers.any(was_routed)));
+        }
+    }
+}
+
+pub(super) struct Cluster {
+    /// The router of the rule's clients.
+    pub(super) origin: Router,
+    /// The router to which they are forwarded.
+    pub(super) nominee: Router,
+    _world: World,
+    _dir: TempDir,
+}
+
+/// Ends the contention, also after a failed assertion.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+impl Cluster {
+    fn start(version: ClusterVersion) -> Self {
+        let dir = TempDir::new().expect("a directory");
+        let lines = (0..MAX_CASES)
+            .flat_map(|number| ROLES.map(|(name, role)| format!("{name}{number} {role} pw\n")));
+        let lines: String = lines.chain(["ops admin pw\n".to_owned()]).collect();
+        std::fs::write(dir.path().join("users"), lines).expect("written");
+        let world = World::start_counting_accesses(version, 2);
+        world.bypass_proxies();
+        let start = |threads| {
+            let config = Config {
+                threads,
+                users: Some(UsersFile::open(dir.path().join("users")).expect("valid users")),
+                exports_user_names: true,
+                joins_relay: true,
+                ..world.config.clone()
+            };
+            let router = Router::start(config).expect("the router starts");
+            until("it is ready", || request(&router, "GET", "/readyz", &[], b"").status == 200);
+            router
+        };
+        Self { origin: start(1), nominee: start(N_CONTENDERS), _world: world, _dir: dir }
+    }
+
+    /// For the forwarded route, the workers of the other router compete for a key meanwhile.
+    fn during_contention<T>(&self, route: Route, body: impl FnOnce() -> T) -> T {
+        let is_over = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let _stop = StopOnDrop(&is_over);
+            for _ in (0..N_CONTENDERS).filter(|_| route == Route::Forwarded) {
+                scope.spawn(|| {
+                    let mut client = log_in(&self.nominee, "ops");
+                    let write = contended_write();
+                    while !is_over.load(Relaxed) {
+                        client.call(&write);
+                    }
+                });
+            }
+            body()
+        })
+    }
+}
+
+fn contended_write() -> String {
+    format!("MSET {} x {} x", key_in(part(0, 2)), key_in(part(1, 2)))
+}
+
+pub(super) fn log_in(router: &Router, user: &str) -> Client {
+    let mut client = Client::connect(router.resp_address.port());
+    assert_eq!(client.call(&format!("AUTH {user} pw")), "OK");
+    client
+}
+
+/// The body of a response to the admin.
+pub(super) fn get(router: &Router, path: &str) -> String {
+    request(router, "GET", path, &[("Authorization", "Basic b3BzOnB3")], b"").body
+}
+
+/// One attempt at checking a rule on one route.
+pub(super) struct Case<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) admin: Client,
+    /// A key that decides the route, and that others may write.
+    shared: String,
+    /// A key that nobody else uses.
+    pub(super) own: String,
+    route: Route,
+    number: usize,
+    was_routed: bool,
+}
+
+impl<'a> Case<'a> {
+    fn new(cluster: &'a Cluster, route: Route, number: usize) -> Self {
+        let tag = key_in(part(1, 2));
+        let mut case = Self {
+            cluster,
+            admin: log_in(&cluster.origin, "ops"),
+            shared: match route {
+                Route::OneShard => format!("{{{tag}}}shared"),
+                Route::AcrossShards | Route::Forwarded => key_in(part(0, 2)),
+            },
+            own: format!("{{{tag}}}own{number}:"),
+            route,
+            number,
+            was_routed: true,
+        };
+        if route == Route::Forwarded {
+            let before = case.n_forwards();
+            until("the origin knows the nominee", || {
+                case.admin.call(&contended_write());
+                case.n_forwards() > before
+            });
+        }
+        case
+    }
+
+    fn n_forwards(&mut self) -> u64 {
+        let info = self.admin.call("INFO stats");
+        let count = info.lines().find_map(|it| it.strip_prefix("ringkv_transaction_forwards:"));
+        count.expect("the field").parse().expect("a number")
+    }
+
+    /// This case's user of one of the [`ROLES`].
+    pub(super) fn user(&self, name: &str) -> String {
+        format!("{name}{}", self.number)
+    }
+
+    pub(super) fn log_in(&self, name: &str) -> Client {
+        log_in(&self.cluster.origin, &self.user(name))
+    }
+
+    /// Sends commands whose words are separated by `|`. `$shared` and `$own` stand for the keys.
+    pub(super) fn send(&self, client: &mut Client, commands: &[&str]) {
+        let frame = |line: &&str| {
+            let line = line.replace("$shared", &self.shared).replace("$own", &self.own);
+            Command::new(&Vec::from_iter(line.split('|'))).into_raw()
+        };
+        client.send_raw(&Vec::from_iter(commands.iter().map(frame)).concat());
+    }
+
+    /// Sends commands along the route, runs `meanwhile`, and returns the last reply.
+    pub(super) fn run_during(
+        &mut self,
+        client: &mut Client,
+        commands: &[&str],
+        meanwhile: impl FnOnce(),
+    ) -> String {
+        let before = self.n_forwards();
+        self.send(client, commands);
+        meanwhile();
+        let mut replies = Vec::from_iter(commands.iter().map(|_| client.reply()));
+        self.was_routed &= (self.n_forwards() > before) == (self.route == Route::Forwarded);
+        replies.pop().expect("a command")
+    }
+
+    pub(super) fn run(&mut self, client: &mut Client, commands: &[&str]) -> String {
+        self.run_during(client, commands, || {})
+    }
+}
+
+/// A call of a script on both keys.
+pub(super) fn eval(script: &str) -> String {
+    format!("EVAL|{script}|2|$shared|$own")
+}
