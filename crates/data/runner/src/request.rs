@@ -13,7 +13,7 @@ use resp::redis::{
     Catalog, FunctionReference, Sha, Transaction, WatchedKey, is_function_call, may_be_queued,
     parse_database, parse_sha, script_digest,
 };
-use ring::{ClusterVersion, KeyHash, Point};
+use ring::{KeyHash, Point};
 use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
 use store::RecordKey;
@@ -90,8 +90,6 @@ pub struct Request {
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
     catalog: Option<Arc<Catalog>>,
-    /// The cluster version, which is the newest unless the router lowers it.
-    pub cluster_version: ClusterVersion,
     /// The nanoseconds that its rehearsals have taken so far.
     execution_nanos: Nanos,
     /// The databases that the request may not grow.
@@ -117,7 +115,6 @@ impl Request {
             error: None,
             avoided_slots: Vec::new(),
             catalog: None,
-            cluster_version: ClusterVersion::NEWEST,
             execution_nanos: Nanos::default(),
             full_databases: Vec::new(),
         };

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
+use kvnode::Policies;
 use resp::Command;
 use ring::ClusterVersion;
 use router::{Config, Router};
@@ -75,7 +76,9 @@ impl Cluster {
             .flat_map(|number| ROLES.map(|(name, role)| format!("{name}{number} {role} pw\n")));
         let lines: String = lines.chain(["ops admin pw\n".to_owned()]).collect();
         std::fs::write(dir.path().join("users"), lines).expect("written");
-        let world = World::start_counting_accesses(version, 2);
+        // This policy makes the shards count accesses.
+        let eviction = Policies::default().with(&["0=allkeys-lfu".parse().expect("a policy")]);
+        let world = World::start_evicting(version, 2, eviction, |_| {});
         world.bypass_proxies();
         let start = |threads| {
             let config = Config {

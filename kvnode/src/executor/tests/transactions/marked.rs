@@ -13,7 +13,6 @@ impl Fixture {
     fn send_marked(&mut self, line: &str, mark: Mark, is_repeat: bool) -> CommandOutcome {
         let header =
             Header { is_alone: true, is_repeat, ..Header::new(RequestContext::anonymous(0)) };
-        self.router.version = Version::NEWEST;
         self.router.header = Some(header.with_mark(mark));
         let outcome = self.run_as_router(line);
         self.router.header = None;
@@ -82,7 +81,7 @@ fn every_change_to_a_key_outdates_earlier_marks() {
         },
         // A process that has restarted or become the leader issues the same numbers.
         |shard| {
-            *shard = Fixture::new().upgraded();
+            *shard = Fixture::new();
             shard.new_mark();
         },
     ];

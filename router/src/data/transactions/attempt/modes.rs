@@ -39,9 +39,6 @@ impl Modes {
 /// The options that all LOCKs of a batch have in common.
 pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions {
     let thread = &service.thread;
-    if !thread.allows(Feature::SharedLocks) {
-        return LockOptions::default();
-    }
     let jobs = || batch.entries.iter().map(|entry| &entry.job);
     let runs = || batch.entries.chunk_by(|one, other| one.client == other.client);
     let n_shards = |run: &[Entry<Job>]| run.iter().fold(0, |all, it| all | it.shards).count_ones();
@@ -61,7 +58,7 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
         shared: Vec::new(),
         candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
         is_tentative: batch.mode == LockMode::Soft && jobs().any(|it| it.request.is_tentative()),
-        is_no_touch: thread.allows(Feature::RequestContext)
+        is_no_touch: thread.version.get().allows(Feature::RequestContext)
             && jobs().any(|job| job.request.context().is_no_touch),
     }
 }
