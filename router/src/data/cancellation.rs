@@ -31,7 +31,7 @@ pub(super) fn cancel_on_shards(
 /// Keeps the requests of this router's clients from starting, as far as it is not too late.
 pub(super) fn cancel_clients(clients: Vec<u64>, table: &Table, thread: &Thread) {
     if !clients.is_empty() {
-        if thread.version.get().allows(Feature::RequestContext) {
+        if thread.allows(Feature::RequestContext) {
             // Their requests may have been forwarded.
             spawn_local(thread.request(Request::CancelClients(clients.clone())));
         }

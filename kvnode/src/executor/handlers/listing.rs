@@ -12,7 +12,6 @@ use resp::redis::{
 use ring::{KeyHash, Point, RingRange};
 use router_protocol::CHUNK_OPTIONS;
 use router_protocol::RequestContext;
-use router_protocol::RequestContext;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
 use store::{BatchNo, RecordKey};

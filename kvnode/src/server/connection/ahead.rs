@@ -36,10 +36,10 @@ impl Connection {
             let is_independent = has_mark || header.is_some_and(|header| header.is_independent);
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
-                let context = self.session.header_or_default(header);
+                let effective = self.session.header_or_default(header);
                 let n_hints = hints.len();
                 let is_listed = self.thread.executor.borrow().list_records(
-                    context.database,
+                    effective.context.database,
                     command,
                     &mut hints,
                 );
@@ -52,7 +52,7 @@ impl Connection {
                     continue;
                 }
                 if !is_listed {
-                    prefetch_task = prefetch::start(&self.thread, context, command);
+                    prefetch_task = prefetch::start(&self.thread, effective, command);
                 }
             }
             let deadline = now + self.thread.config.hold_wait;

@@ -163,7 +163,7 @@ impl Connection<'_> {
 
     fn record(&mut self, id: Id, command: &Command, text: String, reply: &[u8]) {
         let mut state = self.proxy.state();
-        let database = legacy::unwrap(command).map(|(header, _)| header.database);
+        let database = legacy::unwrap(command).map(|(header, _)| header.context.database);
         match id {
             Id::RingkvHello => {
                 self.is_established = Welcome::parse(reply).is_some();
@@ -276,8 +276,9 @@ fn range_with_key(ranges: &RangeSet, command: &Command) -> Option<RingRange> {
 /// Shows a request's database, and whether it runs alone or has digests, as text for tests to match.
 fn wrapped(header: &Header, request: &Command) -> Command {
     let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
-    let database = header.database.to_string();
+    let database = header.context.database.to_string();
     let scripts = ["RINGKV.SCRIPTS", "digests"].into_iter().filter(|_| header.has_digests);
-    let inner = [name, &database].into_iter().filter(|_| header.is_alone || header.database != 0);
+    let inner =
+        [name, &database].into_iter().filter(|_| header.is_alone || header.context.database != 0);
     Command::new(&Vec::from_iter(scripts.chain(inner).map(str::as_bytes).chain(request.args())))
 }

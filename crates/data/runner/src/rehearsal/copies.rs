@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use commands::Growth;
 use commands::collection::Head;
 use foldhash::{HashMap, HashMapExt as _};

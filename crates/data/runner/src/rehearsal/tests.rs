@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use commands::Entry;
-use resp::Protocol;
 use resp::redis::{Transaction, WatchedKey};
+use resp::{Command, Protocol};
 use ring::{DatabaseSet, HashTags, KeyHash, RingRange};
 use router_protocol::RequestContext;
 use transactions::{Fetched, Grant, Lock, LockMode, LockOptions, Priority, Ticket};

@@ -58,7 +58,7 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
         shared: Vec::new(),
         candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
         is_tentative: batch.mode == LockMode::Soft && jobs().any(|it| it.request.is_tentative()),
-        is_no_touch: thread.version.get().allows(Feature::RequestContext)
+        is_no_touch: thread.allows(Feature::RequestContext)
             && jobs().any(|job| job.request.context().is_no_touch),
     }
 }
