@@ -140,7 +140,6 @@ fn no_loop_hides_the_writes_of_a_tracked_script() {
 #[test]
 fn the_slow_log_lists_a_script_once_with_its_client_and_user() {
     check(NOT_FORWARDED, |case| {
-        let cluster = case.cluster;
         for command in ["CONFIG SET slowlog-log-slower-than 1000", "SLOWLOG RESET"] {
             assert_eq!(case.admin.call(command), "OK");
         }
@@ -153,10 +152,10 @@ fn the_slow_log_lists_a_script_once_with_its_client_and_user() {
 
         let address = client.stream().local_addr().expect("an address");
         let log = case.admin.call("SLOWLOG GET -1");
-        assert_eq!(log.matches("[EVAL").count(), 1, "{log}");
+        assert_eq!(log.matches("[EVAL ").count(), 1, "{log}");
         assert!(log.contains(&format!("{}] {address} culprit]", case.own)), "{log}");
-        assert!(!log_in(&cluster.nominee, "ops").call("SLOWLOG GET -1").contains("[EVAL"));
-        let overview: Json = serde_json::from_str(&get(&cluster.origin, "/overview")).unwrap();
+        assert!(!log_in(&case.cluster.nominee, "ops").call("SLOWLOG GET -1").contains("[EVAL "));
+        let overview: Json = serde_json::from_str(&get(&case.origin, "/overview")).unwrap();
         assert_eq!(overview["slow_commands"][0]["user"], case.user("app"));
         assert!(case.admin.call("LATENCY LATEST").starts_with("[[command "));
     });
@@ -168,7 +167,7 @@ fn a_request_counts_once_in_the_load_of_its_user() {
         let started = std::time::Instant::now();
         assert_eq!(case.run(&mut case.log_in("app"), &[&eval(SLOW)]), "1");
         let elapsed = started.elapsed().as_secs_f64();
-        let [at_origin, at_nominee] = [&case.cluster.origin, &case.cluster.nominee].map(|router| {
+        let [at_origin, at_nominee] = [&case.origin, &case.cluster.nominee].map(|router| {
             let metrics = get(router, "/metrics");
             ["commands", "execution_seconds"].map(|name| {
                 let start =
@@ -185,7 +184,7 @@ fn a_request_counts_once_in_the_load_of_its_user() {
 
 /// What both routers say about aborted and limited scripts.
 fn statuses(case: &Case<'_>) -> String {
-    get(&case.cluster.origin, "/status") + &get(&case.cluster.nominee, "/status")
+    get(&case.origin, "/status") + &get(&case.cluster.nominee, "/status")
 }
 
 #[test]
@@ -206,8 +205,8 @@ fn a_user_can_kill_only_its_own_scripts() {
             ["app", "app", "other"].map(|name| case.log_in(name));
         let reply = case.run_during(&mut caller, &[&eval(ENDLESS)], || {
             until("the script is killed", || {
-                assert!(stranger.call("SCRIPT KILL").starts_with("-NOTBUSY"));
-                colleague.call("SCRIPT KILL") == "OK"
+                assert!(stranger.call("FUNCTION KILL").starts_with("-NOTBUSY"));
+                colleague.call("FUNCTION KILL") == "OK"
             });
         });
         assert!(reply.starts_with("-ERR Script killed by user"), "{reply}");

@@ -18,7 +18,7 @@ use crate::world::{World, key_in, part};
 const MAX_CASES: usize = 30;
 const ROLES: [(&str, &str); 4] =
     [("app", "write"), ("other", "write"), ("reader", "read"), ("tenant", "write:0")];
-const N_CONTENDERS: usize = 4;
+const N_CONTENDERS: usize = 3;
 
 /// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +52,9 @@ pub(super) fn check(routes_at_0_5: &[Route], rule: impl Fn(&mut Case<'_>)) {
 }
 
 pub(super) struct Cluster {
-    /// The router of the rule's clients.
-    pub(super) origin: Router,
-    /// The router to which they are forwarded.
+    /// The router to which requests are forwarded.
     pub(super) nominee: Router,
+    config: Config,
     _world: World,
     _dir: TempDir,
 }
@@ -80,19 +79,15 @@ impl Cluster {
         let eviction = Policies::default().with(&["0=allkeys-lfu".parse().expect("a policy")]);
         let world = World::start_evicting(version, 2, eviction, |_| {});
         world.bypass_proxies();
-        let start = |threads| {
-            let config = Config {
-                threads,
-                users: Some(UsersFile::open(dir.path().join("users")).expect("valid users")),
-                exports_user_names: true,
-                joins_relay: true,
-                ..world.config.clone()
-            };
-            let router = Router::start(config).expect("the router starts");
-            until("it is ready", || request(&router, "GET", "/readyz", &[], b"").status == 200);
-            router
+        let config = Config {
+            threads: 1,
+            users: Some(UsersFile::open(dir.path().join("users")).expect("valid users")),
+            exports_user_names: true,
+            joins_relay: true,
+            ..world.config.clone()
         };
-        Self { origin: start(1), nominee: start(N_CONTENDERS), _world: world, _dir: dir }
+        let nominee = start_router(Config { threads: N_CONTENDERS, ..config.clone() });
+        Self { nominee, config, _world: world, _dir: dir }
     }
 
     /// For the forwarded route, the workers of the other router compete for a key meanwhile.
@@ -103,7 +98,7 @@ impl Cluster {
             for _ in (0..N_CONTENDERS).filter(|_| route == Route::Forwarded) {
                 scope.spawn(|| {
                     let mut client = log_in(&self.nominee, "ops");
-                    let write = contended_write();
+                    let write = format!("MSET {} x {} x", key_in(part(0, 2)), key_in(part(1, 2)));
                     while !is_over.load(Relaxed) {
                         client.call(&write);
                     }
@@ -114,8 +109,10 @@ impl Cluster {
     }
 }
 
-fn contended_write() -> String {
-    format!("MSET {} x {} x", key_in(part(0, 2)), key_in(part(1, 2)))
+fn start_router(config: Config) -> Router {
+    let router = Router::start(config).expect("the router starts");
+    until("it is ready", || request(&router, "GET", "/readyz", &[], b"").status == 200);
+    router
 }
 
 pub(super) fn log_in(router: &Router, user: &str) -> Client {
@@ -133,6 +130,8 @@ pub(super) fn get(router: &Router, path: &str) -> String {
 pub(super) struct Case<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) admin: Client,
+    /// The router of the rule's clients. It is new, so that it cannot have become the nominee.
+    pub(super) origin: Router,
     /// A key that decides the route, and that others may write.
     shared: String,
     /// A key that nobody else uses.
@@ -145,9 +144,11 @@ pub(super) struct Case<'a> {
 impl<'a> Case<'a> {
     fn new(cluster: &'a Cluster, route: Route, number: usize) -> Self {
         let tag = key_in(part(1, 2));
+        let origin = start_router(cluster.config.clone());
         let mut case = Self {
             cluster,
-            admin: log_in(&cluster.origin, "ops"),
+            admin: log_in(&origin, "ops"),
+            origin,
             shared: match route {
                 Route::OneShard => format!("{{{tag}}}shared"),
                 Route::AcrossShards | Route::Forwarded => key_in(part(0, 2)),
@@ -160,7 +161,8 @@ impl<'a> Case<'a> {
         if route == Route::Forwarded {
             let before = case.n_forwards();
             until("the origin knows the nominee", || {
-                case.admin.call(&contended_write());
+                // Only writers are nominated.
+                case.admin.call(&format!("EVAL_RO return 2 {} {tag}", case.shared));
                 case.n_forwards() > before
             });
         }
@@ -179,7 +181,7 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn log_in(&self, name: &str) -> Client {
-        log_in(&self.cluster.origin, &self.user(name))
+        log_in(&self.origin, &self.user(name))
     }
 
     /// Sends commands whose words are separated by `|`. `$shared` and `$own` stand for the keys.
