@@ -154,7 +154,9 @@ fn the_slow_log_lists_a_script_once_with_its_client_and_user() {
         let log = case.admin.call("SLOWLOG GET -1");
         assert_eq!(log.matches("[EVAL ").count(), 1, "{log}");
         assert!(log.contains(&format!("{}] {address} culprit]", case.own)), "{log}");
-        assert!(!log_in(&case.cluster.nominee, "ops").call("SLOWLOG GET -1").contains("[EVAL "));
+        for nominee in &case.cluster.nominees {
+            assert!(!log_in(nominee, "ops").call("SLOWLOG GET -1").contains("[EVAL "));
+        }
         let overview: Json = serde_json::from_str(&get(&case.origin, "/overview")).unwrap();
         assert_eq!(overview["slow_commands"][0]["user"], case.user("app"));
         assert!(case.admin.call("LATENCY LATEST").starts_with("[[command "));
@@ -167,7 +169,7 @@ fn a_request_counts_once_in_the_load_of_its_user() {
         let started = std::time::Instant::now();
         assert_eq!(case.run(&mut case.log_in("app"), &[&eval(SLOW)]), "1");
         let elapsed = started.elapsed().as_secs_f64();
-        let [at_origin, at_nominee] = [&case.origin, &case.cluster.nominee].map(|router| {
+        let load = |router| {
             let metrics = get(router, "/metrics");
             ["commands", "execution_seconds"].map(|name| {
                 let start =
@@ -175,16 +177,17 @@ fn a_request_counts_once_in_the_load_of_its_user() {
                 let value = metrics.lines().find_map(|line| line.strip_prefix(&start));
                 value.expect("a sample").to_owned()
             })
-        });
-        let [n_commands, seconds] = at_origin;
-        assert_eq!([n_commands, at_nominee.join(" ")], ["1", "0 0.0"]);
+        };
+        let [n_commands, seconds] = load(&case.origin);
+        assert_eq!(n_commands, "1");
+        assert_eq!(case.cluster.nominees.each_ref().map(load), [["0", "0.0"]; 2]);
         assert!((0.001..elapsed).contains(&seconds.parse().unwrap()), "{seconds} of {elapsed} s");
     });
 }
 
-/// What both routers say about aborted and limited scripts.
+/// What all routers say about aborted and limited scripts.
 fn statuses(case: &Case<'_>) -> String {
-    get(&case.origin, "/status") + &get(&case.cluster.nominee, "/status")
+    case.cluster.nominees.iter().chain([&case.origin]).map(|it| get(it, "/status")).collect()
 }
 
 #[test]

@@ -26,8 +26,8 @@ use aborts::Aborts;
 use blockage::Blockage;
 use penalties::{Penalties, SHORT_LIMIT, Verdict};
 
-/// A request that takes this long delays others noticeably. A shorter script is never killed, since
-/// it would only have happened to be running.
+/// A request that takes this long delays others noticeably. A shorter script is killed only with
+/// its client, since it would only have happened to be running.
 const LONG_TIME: Duration = Duration::from_millis(100);
 /// How long the requests of a cancelled client are refused. No router waits longer for a shard.
 const CANCELLATION_TIME: Duration = Duration::from_mins(5);
@@ -179,13 +179,15 @@ impl Supervisor {
             }
             self.has_cancelled_clients.store(true, Relaxed);
         }
-        let is_meant = |context: &RequestContext| match cancellation {
-            Cancellation::Scripts { user } => user.is_none_or(|user| user == context.user),
+        let is_meant = |context: &RequestContext, progress: &Progress| match cancellation {
+            Cancellation::Scripts { user } => {
+                user.is_none_or(|user| user == context.user) && progress.used() >= LONG_TIME
+            }
             Cancellation::Clients(_) => state.cancelled.contains_key(&context.client),
         };
         let mut n_killed = 0;
         for (context, _, progress) in &state.scripts {
-            if is_meant(context) && progress.used() >= LONG_TIME {
+            if is_meant(context, progress) {
                 progress.kill();
                 n_killed += 1;
             }

@@ -18,7 +18,7 @@ use crate::world::{World, key_in, part};
 const MAX_CASES: usize = 30;
 const ROLES: [(&str, &str); 4] =
     [("app", "write"), ("other", "write"), ("reader", "read"), ("tenant", "write:0")];
-const N_CONTENDERS: usize = 3;
+const CONTENDERS_PER_ROUTER: usize = 2;
 
 /// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +52,8 @@ pub(super) fn check(routes_at_0_5: &[Route], rule: impl Fn(&mut Case<'_>)) {
 }
 
 pub(super) struct Cluster {
-    /// The router to which requests are forwarded.
-    pub(super) nominee: Router,
+    /// The routers that compete for a key, so that one of them is nominated.
+    pub(super) nominees: [Router; 2],
     config: Config,
     _world: World,
     _dir: TempDir,
@@ -86,18 +86,19 @@ impl Cluster {
             joins_relay: true,
             ..world.config.clone()
         };
-        let nominee = start_router(Config { threads: N_CONTENDERS, ..config.clone() });
-        Self { nominee, config, _world: world, _dir: dir }
+        let nominees = [(); 2].map(|()| start_router(config.clone()));
+        Self { nominees, config, _world: world, _dir: dir }
     }
 
-    /// For the forwarded route, the workers of the other router compete for a key meanwhile.
+    /// For the forwarded route, the nominees' clients compete for a key meanwhile.
     fn during_contention<T>(&self, route: Route, body: impl FnOnce() -> T) -> T {
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             let _stop = StopOnDrop(&is_over);
-            for _ in (0..N_CONTENDERS).filter(|_| route == Route::Forwarded) {
+            let routers = self.nominees.iter().flat_map(|router| [router; CONTENDERS_PER_ROUTER]);
+            for router in routers.filter(|_| route == Route::Forwarded) {
                 scope.spawn(|| {
-                    let mut client = log_in(&self.nominee, "ops");
+                    let mut client = log_in(router, "ops");
                     let write = format!("MSET {} x {} x", key_in(part(0, 2)), key_in(part(1, 2)));
                     while !is_over.load(Relaxed) {
                         client.call(&write);
@@ -144,7 +145,9 @@ pub(super) struct Case<'a> {
 impl<'a> Case<'a> {
     fn new(cluster: &'a Cluster, route: Route, number: usize) -> Self {
         let tag = key_in(part(1, 2));
-        let origin = start_router(cluster.config.clone());
+        // A script that blocks the relay's shard would delay the replies to the kills.
+        let joins_relay = route == Route::Forwarded;
+        let origin = start_router(Config { joins_relay, ..cluster.config.clone() });
         let mut case = Self {
             cluster,
             admin: log_in(&origin, "ops"),
