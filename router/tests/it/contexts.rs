@@ -180,7 +180,7 @@ fn a_request_counts_once_in_the_load_of_its_user() {
         };
         let [n_commands, seconds] = load(&case.origin);
         assert_eq!(n_commands, "1");
-        assert_eq!(case.cluster.nominees.each_ref().map(load), [["0", "0.0"]; 2]);
+        assert_eq!(case.cluster.nominees.each_ref().map(load), [["0", "0.0"]; 4]);
         assert!((0.001..elapsed).contains(&seconds.parse().unwrap()), "{seconds} of {elapsed} s");
     });
 }

@@ -52,8 +52,8 @@ pub(super) fn check(routes_at_0_5: &[Route], rule: impl Fn(&mut Case<'_>)) {
 }
 
 pub(super) struct Cluster {
-    /// The routers that compete for a key, so that one of them is nominated.
-    pub(super) nominees: [Router; 2],
+    /// The routers that compete for a key, so that one is nominated. Two would mostly take turns.
+    pub(super) nominees: [Router; 4],
     config: Config,
     _world: World,
     _dir: TempDir,
@@ -86,7 +86,7 @@ impl Cluster {
             joins_relay: true,
             ..world.config.clone()
         };
-        let nominees = [(); 2].map(|()| start_router(config.clone()));
+        let nominees = [(); 4].map(|()| start_router(config.clone()));
         Self { nominees, config, _world: world, _dir: dir }
     }
 
