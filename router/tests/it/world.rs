@@ -8,7 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use kvnode::Durability;
+use kvnode::{Durability, Policies};
 use net::Tls;
 use ring::{ClusterVersion, Point, RingRange};
 use router::{Config, OptionValues, PipelineOrder, Router, Source, ThreadUse};
@@ -97,12 +97,23 @@ impl World {
         shard_count: usize,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
+        Self::start_evicting(version, shard_count, Policies::default(), configure)
+    }
+
+    /// Starts a cluster whose shards have these eviction policies.
+    pub(crate) fn start_evicting(
+        version: ClusterVersion,
+        shard_count: usize,
+        eviction: Policies,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
         let mut connections = 0;
         let tls = Tls::default();
-        let world = Self::launch_in(version, shard_count, &tls, Durability::EverySec, |config| {
-            configure(config);
-            connections = config.threads + 1;
-        });
+        let world =
+            Self::launch_in(version, shard_count, &tls, Durability::EverySec, eviction, |config| {
+                configure(config);
+                connections = config.threads + 1;
+            });
         until("every thread is connected", || {
             world.shards.iter().all(|shard| shard.state().handshakes >= connections)
         });
@@ -119,7 +130,14 @@ impl World {
         durability: Durability,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
-        Self::launch_in(ClusterVersion::NEWEST, shard_count, shard_tls, durability, configure)
+        Self::launch_in(
+            ClusterVersion::NEWEST,
+            shard_count,
+            shard_tls,
+            durability,
+            Policies::default(),
+            configure,
+        )
     }
 
     fn launch_in(
@@ -127,14 +145,21 @@ impl World {
         shard_count: usize,
         shard_tls: &Tls,
         durability: Durability,
+        eviction: Policies,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
         let background = background();
         let mut config = config(Source::Coordinator(String::new()));
         configure(&mut config);
         let access = Access { tls: shard_tls.clone(), password: None, ..config.access.clone() };
-        let storage =
-            Storage::start(&background, &parts(shard_count), &access, durability, version);
+        let storage = Storage::start(
+            &background,
+            &parts(shard_count),
+            &access,
+            durability,
+            eviction,
+            version,
+        );
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
@@ -155,6 +180,7 @@ impl World {
             &parts(at.len()),
             &Access::default(),
             Durability::EverySec,
+            Policies::default(),
             ClusterVersion::NEWEST,
         );
         let shards: Vec<_> =

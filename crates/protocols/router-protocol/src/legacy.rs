@@ -15,7 +15,7 @@ use resp::commands::{Id, Kind, lookup};
 use resp::redis::{OwnDatabases, parse_integer};
 use ring::{DatabaseSet, Point};
 
-use crate::{Caller, Header, WRAPPER_ARGUMENTS, exec, parse_exec, parse_number};
+use crate::{Header, RequestContext, WRAPPER_ARGUMENTS, exec, parse_exec, parse_number};
 
 /// An empty array.
 pub const INDEPENDENT: &[u8] = b"*0\r\n";
@@ -41,7 +41,7 @@ pub fn decode(command: &Command) -> Option<Translated> {
     let mut request = if command.name_is("RINGKV.SCRIPTS") {
         unwrap_scripts(command)?
     } else {
-        let header = Header::new(0, Caller::default());
+        let header = Header::new(RequestContext::anonymous(0));
         Translated { header, command: command.clone(), scripts: Vec::new() }
     };
     let unwrapped = unwrap(&request.command);
@@ -55,7 +55,7 @@ pub fn decode(command: &Command) -> Option<Translated> {
         }
     }
     let databases = unmark_request(&mut request.command);
-    request.header.caller.databases = databases;
+    request.header.context.databases = databases;
     (is_wrapped || databases.is_some()).then_some(request)
 }
 
@@ -64,7 +64,7 @@ fn unwrap_scripts(wrapper: &Command) -> Option<Translated> {
     let (positions @ [_, ..], []) = positions.as_chunks::<4>() else { return None };
     let point = Point(u128::from_be_bytes(*point));
     positions.is_sorted_by(|position, next| position < next).then_some(Translated {
-        header: Header { point, has_digests: true, ..Header::new(0, Caller::default()) },
+        header: Header { point, has_digests: true, ..Header::new(RequestContext::anonymous(0)) },
         command: wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?,
         scripts: positions.iter().map(|bytes| u32::from_be_bytes(*bytes) as usize).collect(),
     })
@@ -78,14 +78,15 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     let mut parts = context.split(|byte| *byte == b'@');
     let database = u8::try_from(parse_integer(parts.next()?)?).ok()?;
     let client = parts.next().and_then(parse_number).unwrap_or(0);
-    let caller = Caller { is_no_touch: parts.next() == Some(b"T"), ..Caller::default() };
+    let is_no_touch = parts.next() == Some(b"T");
     let has_documents = parts.next() == Some(b"J");
     let command = wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?;
     let spec = lookup(command.name())?;
     let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal)
         && !matches!(spec.id, Id::RingkvIn | Id::RingkvAlone);
-    let plain = Header::new(database, caller);
-    let header = Header { client, is_no_loop: client != 0, is_alone, has_documents, ..plain };
+    let anonymous = RequestContext::anonymous(database);
+    let context = RequestContext { client, is_no_loop: client != 0, is_no_touch, ..anonymous };
+    let header = Header { is_alone, has_documents, ..Header::new(context) };
     is_allowed.then_some((header, command))
 }
 
@@ -103,8 +104,8 @@ fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {
 /// subcommand of PUBSUB. A message to a private channel gets them as a further argument, which
 /// routers accept from no client. Returns `None` if the command can be sent as it is.
 ///
-/// A mark that the client has sent gets a second one, which makes the argument invalid. The queries
-/// of a transaction and the requests that routers forward to each other carry marks too.
+/// A mark that the client has sent gets a second one, which makes the argument invalid. Before cluster
+/// version 0.6, the steps of a transaction and forwarded requests carry marks too.
 pub fn mark(command: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
     let position = mark_position(command)?;
     if position == AFTER_MESSAGE {

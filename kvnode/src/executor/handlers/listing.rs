@@ -11,6 +11,7 @@ use resp::redis::{
 };
 use ring::{KeyHash, Point, RingRange};
 use router_protocol::CHUNK_OPTIONS;
+use router_protocol::RequestContext;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
 use store::{BatchNo, RecordKey};
@@ -177,7 +178,7 @@ impl Executor {
     pub(super) fn list(
         &mut self,
         session: &Session,
-        Invocation { database, prefetch, .. }: Invocation,
+        Invocation { context: RequestContext { database, .. }, prefetch, .. }: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
         let (request, kind) = parse_list(command)?;

@@ -19,7 +19,7 @@ impl ClientState {
         let entry = self.pipeline.entry(position)?;
         let Work::Spanning(spanning) = &entry.work else { return None };
         let error = spanning.too_large.clone()?;
-        let hash = self.routing.key_hash(entry.database);
+        let hash = self.routing.key_hash(entry.context.database);
         match split(&spanning.request, hash) {
             // A RENAME in steps is still atomic.
             Some(work @ Work::Task(_)) => self.pipeline.replace_work(position, hash.database, work),
@@ -34,7 +34,7 @@ impl ClientState {
                 }
                 self.thread.counters.transactions.failures.add(1);
                 self.thread.router.supervisor.record_abort(
-                    request.requester,
+                    *request.context(),
                     request.body().commands(),
                     String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
                 );
@@ -61,8 +61,7 @@ impl ClientState {
             return true;
         }
         let sequence = self.pipeline.sequence_of(position);
-        let mut sender =
-            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
         self.pipeline.entry(position).is_some_and(|entry| sender.offer_to_shard(entry, request))
     }
 }

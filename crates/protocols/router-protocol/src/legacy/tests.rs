@@ -4,23 +4,28 @@ const SET: DatabaseSet = DatabaseSet::from_bits(0b110);
 const OWN: Option<OwnDatabases> = Some(OwnDatabases { set: SET, has_private_channels: false });
 const PRIVATE: Option<OwnDatabases> = Some(OwnDatabases { set: SET, has_private_channels: true });
 
+fn header_of(database: u8, databases: Option<OwnDatabases>) -> Header {
+    Header::new(RequestContext { databases, ..RequestContext::anonymous(database) })
+}
+
 fn command(line: &str) -> Command {
     Command::new(&Vec::from_iter(line.split(' ')))
 }
 
 #[test]
 fn each_field_is_decoded_as_release_0_5_encodes_it() {
-    let plain = Header::new(0, Caller::default());
-    let confined = Header::new(1, Caller { databases: OWN, ..Caller::default() });
-    let no_touch = Header::new(3, Caller { is_no_touch: true, ..Caller::default() });
+    let plain = header_of(0, None);
+    let confined = header_of(1, OWN);
+    let no_touch = Header::new(RequestContext { is_no_touch: true, ..header_of(3, None).context });
+    let no_loop = Header::new(RequestContext { client: 77, is_no_loop: true, ..plain.context });
     for (header, line, expected) in [
-        (Header { database: 3, ..plain }, "GET k", "RINGKV.IN 3 GET k"),
-        (Header { client: 77, is_no_loop: true, ..plain }, "DEL k", "RINGKV.IN 0@77 DEL k"),
+        (header_of(3, None), "GET k", "RINGKV.IN 3 GET k"),
+        (no_loop, "DEL k", "RINGKV.IN 0@77 DEL k"),
         (no_touch, "GET k", "RINGKV.IN 3@0@T GET k"),
         (Header { has_documents: true, ..plain }, "JSON.GET k", "RINGKV.IN 0@0@@J JSON.GET k"),
         (Header { is_alone: true, ..plain }, "DEL a b", "RINGKV.ALONE 0 DEL a b"),
         (confined, "EVAL s 1 k", "RINGKV.IN 1 EVAL s 1@1,2 k"),
-        (Header { database: 0, ..confined }, "PUBSUB CHANNELS", "PUBSUB CHANNELS@1,2"),
+        (header_of(0, OWN), "PUBSUB CHANNELS", "PUBSUB CHANNELS@1,2"),
         (
             confined,
             "RINGKV.EXEC 1 k 5 2 GET k 3 FCALL f 0",
@@ -36,7 +41,7 @@ fn each_field_is_decoded_as_release_0_5_encodes_it() {
 
 #[test]
 fn private_channels_are_marked_in_every_command_that_can_use_them() {
-    let header = Header::new(0, Caller { databases: PRIVATE, ..Caller::default() });
+    let header = header_of(0, PRIVATE);
     for (line, expected) in [
         ("PUBLISH c @3P", "PUBLISH c @3P @1,2P"),
         ("PUBSUB NUMPAT", "PUBSUB NUMPAT@1,2P"),
@@ -55,7 +60,7 @@ fn private_channels_are_marked_in_every_command_that_can_use_them() {
 fn the_positions_of_scripts_count_the_inner_wrapper() {
     let line = format!("EVAL {} 0", "a".repeat(size_of::<resp::redis::Sha>()));
     for (database, position) in [(0, 1_u32), (3, 3)] {
-        let plain = Header::new(database, Caller { databases: OWN, ..Caller::default() });
+        let plain = header_of(database, OWN);
         let header = Header { point: Point(9), has_digests: true, ..plain };
         let context = [&9_u128.to_be_bytes()[..], &position.to_be_bytes()].concat();
         let inner = if database == 0 { "" } else { "RINGKV.IN 3 " };

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use resp::Command;
-use router_protocol::{Caller, HEADER_BYTES};
+use router_protocol::{HEADER_BYTES, RequestContext};
 
 use super::*;
 
@@ -170,10 +170,8 @@ fn a_reply_that_overtakes_does_not_count_towards_a_barrier() {
     assert!(case.queue.pop().is_none(), "only two requests are pending");
 }
 
-const INDEPENDENT: Header = Header {
-    is_independent: true,
-    ..Header::new(0, Caller { user: 0, databases: None, is_no_touch: false })
-};
+const INDEPENDENT: Header =
+    Header { is_independent: true, ..Header::new(RequestContext::anonymous(0)) };
 
 #[test]
 fn a_header_expires_with_its_request() {
