@@ -37,7 +37,7 @@ use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
 use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
-use store::{BatchNo, BlockingLimit, Durability, HybridClock, MetaKey, RecordKey, Writer};
+use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 use tokio::sync::{oneshot, watch};
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
@@ -150,15 +150,14 @@ impl Executor {
         metrics: Arc<Metrics>,
     ) -> Self {
         let range_table = RangeTable::waiting("the shard is starting");
-        let notifications = messaging::stored_setting(writer.store(), MetaKey::Notifications);
-        let documents = messaging::stored_setting(writer.store(), MetaKey::Documents);
+        let settings = messaging::settings::load(writer.store());
         let max_value_bytes = limits.max_value_bytes;
-        let stats = Stats { notifications, documents, max_value_bytes, ..Stats::default() };
+        let stats = Stats { settings, max_value_bytes, ..Stats::default() };
         let view = range_table.view(&identity.shard, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
         let memory = ShardMemory::default();
         let mut broker = Broker::default();
-        broker.notified_classes = notifications.value;
+        messaging::settings::configure(&mut broker, &stats.settings);
         Self {
             data: ShardData {
                 journal: Journal::new(&mut writer),

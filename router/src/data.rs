@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::future::join4;
+use futures_util::future::join5;
 use net::{Acceptor, StdListener, TcpListener};
 use resp::Command;
 use shell::drain::DrainToken;
@@ -44,6 +44,7 @@ mod output;
 mod receipts;
 mod rename;
 mod script_store;
+mod settings;
 mod stall_clock;
 mod standalone;
 pub(crate) mod thread;
@@ -97,7 +98,8 @@ impl DataThread {
             let Thread { router, config, .. } = &*worker.thread;
             let relay = peers::link::run(Arc::clone(&router.peers), Arc::clone(config), tables);
             let renames = rename::recover_all(Rc::clone(&worker));
-            spawn_local(join4(scripts, renames, transactions, relay))
+            let migration = settings::legacy::migrate(Rc::clone(&worker));
+            spawn_local(join5(scripts, renames, transactions, relay, migration))
         });
         let batching_task = spawn_local(Rc::clone(&worker.transactions).run());
         spawn_local(tick(Rc::clone(&worker)));

@@ -9,7 +9,6 @@ mod config;
 mod console;
 mod control;
 mod data;
-mod documents;
 mod error_replies;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
@@ -22,6 +21,7 @@ mod metrics;
 mod peers;
 mod quotas;
 mod routing;
+mod settings;
 mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;

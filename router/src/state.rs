@@ -1,11 +1,9 @@
 //! Shell. The state that all threads of a router share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use router_protocol::settings::NotificationSetting;
 use runner::Supervisor;
 use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
@@ -14,11 +12,11 @@ use crate::Config;
 use crate::active_workers::ActiveWorkers;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::commands::write_history::WriteHistory;
-use crate::documents::Documents;
 use crate::memory::Budget;
 use crate::metrics::{ClientGauges, Metrics};
 use crate::peers::Peers;
 use crate::peers::mail::Mail;
+use crate::settings::Settings;
 use crate::user_clients::UserClients;
 
 /// What exists once in a router, however many data threads it has.
@@ -38,14 +36,10 @@ pub(crate) struct RouterState {
     pub(crate) reserved_clients: UserClients,
     /// Limits the log messages about refused clients.
     pub(crate) refusal_log: Mutex<LogLimiter>,
-    /// The greatest setting `notify-keyspace-events` that any worker knows.
-    pub(crate) notifications: Mutex<NotificationSetting>,
-    pub(crate) documents: Documents,
+    pub(crate) settings: Settings,
     pub(crate) metrics: Arc<Metrics>,
     /// Watches the scripts of transactions across shards.
     pub(crate) supervisor: Arc<Supervisor>,
-    /// The setting `slowlog-log-slower-than`, in microseconds.
-    pub(crate) slow_threshold_micros: AtomicI64,
 }
 
 impl RouterState {
@@ -62,18 +56,16 @@ impl RouterState {
             user_clients: UserClients::default(),
             reserved_clients: UserClients::default(),
             refusal_log: Mutex::default(),
-            notifications: Mutex::default(),
-            documents: Documents::default(),
+            settings: Settings::new(config.slow_threshold_micros),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
-            slow_threshold_micros: config.slow_threshold_micros.into(),
         })
     }
 
     /// Whether a command with this execution time belongs in the slow log.
     #[inline]
     pub(crate) fn is_slow(&self, time: Duration) -> bool {
-        let threshold = u128::try_from(self.slow_threshold_micros.load(Relaxed));
+        let threshold = u128::try_from(self.settings.slow_threshold_micros());
         threshold.is_ok_and(|micros| time.as_micros() >= micros)
     }
 

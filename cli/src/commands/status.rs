@@ -29,7 +29,7 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// databases, colocated_databases, standalone_databases, json_documents, eviction_policies,
+    /// databases, colocated_databases, standalone_databases, json_documents, json_databases, eviction_policies,
     /// balance, version, hot_keys, large_keys, problems, router and users
     #[arg(long)]
     json: bool,
@@ -189,7 +189,7 @@ fn text(status: &Status) -> String {
         text.push_str(&format!("database {database} is colocated on {shard}\n"));
     }
     text.extend(status.standalone_databases.map(discovery));
-    text.extend(status.json_documents.map(documents));
+    text.extend(status.json_databases.map(documents));
     if let Some(rebalance) = &status.rebalance {
         let tracker = Tracker::new(Duration::ZERO, rebalance);
         text.push_str(&format!("{}: {}\n", tracker.title(), tracker.overall().text()));
@@ -215,8 +215,12 @@ fn text(status: &Status) -> String {
     text + &oversized_slots(&status.balance.oversized_slots) + &key_tables(status)
 }
 
-const fn documents(is_on: bool) -> &'static str {
-    if is_on { "json-documents: yes\n" } else { "json-documents: no\n" }
+fn documents(databases: DatabaseSet) -> String {
+    match databases {
+        DatabaseSet::ALL => "json-documents: yes\n".to_owned(),
+        DatabaseSet::EMPTY => "json-documents: no\n".to_owned(),
+        _ => format!("json-documents: only in these databases: {databases}\n"),
+    }
 }
 
 /// Says where a client that probes with CLUSTER finds a cluster.

@@ -143,8 +143,8 @@ impl Executor {
         let Self { data, range_table, .. } = self;
         invariant!(!data.broker.has_staged(), "a command sends or drops its staged messages");
         invariant!(
-            data.broker.notified_classes == data.stats.notifications.value,
-            "the broker publishes the keyspace events that the shard reports"
+            data.broker.notified_classes == data.broker.classes_of_any_database(),
+            "commands emit the keyspace events that some database publishes"
         );
         invariant!(
             data.cluster_version == range_table.version,

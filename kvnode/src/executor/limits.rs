@@ -61,7 +61,7 @@ impl ExecutorLimits {
     pub(crate) const fn per_request(&self, databases: Option<OwnDatabases>) -> runner::Limits {
         runner::Limits {
             databases,
-            has_documents: true,
+            documents: ring::DatabaseSet::ALL,
             allows_prefix: true,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
@@ -79,7 +79,8 @@ impl ExecutorLimits {
         databases: Option<OwnDatabases>,
     ) -> runner::Limits {
         runner::Limits {
-            has_documents: session.has_documents(),
+            // On a shard, a request stays in the database for which its header speaks.
+            documents: ring::DatabaseSet::from_bits(if session.has_documents() { !0 } else { 0 }),
             max_reply_bytes: self.max_reply_bytes.min(session.max_reply_bytes),
             ..self.per_request(databases)
         }

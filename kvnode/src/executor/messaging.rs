@@ -4,6 +4,7 @@
 pub(super) mod broker;
 pub(super) mod journal;
 mod relay;
+pub(super) mod settings;
 pub(super) mod trackers;
 pub(super) mod waiters;
 
@@ -15,10 +16,9 @@ use ring::{Feature, RingRange};
 use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
-use router_protocol::settings::{Bits, DocumentSetting, NotificationSetting, Setting};
 use runner::Limits;
 use shell::clock::since_boot;
-use store::{BatchNo, MetaKey, ReadMode, RecordKey, Store, Writer};
+use store::{BatchNo, ReadMode, RecordKey, Writer};
 
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
@@ -130,30 +130,6 @@ impl Executor {
         }
     }
 
-    pub(crate) const fn notifications(&self) -> NotificationSetting {
-        self.data.stats.notifications
-    }
-
-    pub(crate) const fn documents(&self) -> DocumentSetting {
-        self.data.stats.documents
-    }
-
-    /// Applies a setting that has been stored, unless the shard has a greater one.
-    fn adopt_notifications(&mut self, feed: u64, setting: NotificationSetting) {
-        if setting <= self.notifications() {
-            return;
-        }
-        let broker = &mut self.data.broker;
-        // A feed that has not started may tell of a change that was made before the shard joined.
-        if setting.value.is_active() && !broker.is_started(feed) && self.data.has_written {
-            broker.drop_backlog();
-        }
-        broker.notified_classes = setting.value;
-        self.data.stats.notifications = setting;
-        self.stop_serving_if_unheard();
-        self.publish_view();
-    }
-
     /// A shard that is starting may own ranges that its table does not show yet.
     fn may_own_ranges(&self) -> bool {
         !self.range_table.ranges.is_empty() || self.range_table.admission != Admission::Admitted
@@ -198,11 +174,7 @@ impl Executor {
                 broker.send_all(broker.relay.forward(feed, to, payload));
             }
             Request::Track(prefixes) => self.data.trackers.track(feed, prefixes),
-            Request::Notifications(setting) => self.adopt_notifications(feed, setting),
-            Request::Documents(setting) => {
-                self.data.stats.documents = setting.max(self.documents());
-                self.publish_view();
-            }
+            Request::Settings(sent) => self.adopt_settings(feed, &sent),
         }
         self.wake_waiters();
     }
@@ -243,15 +215,6 @@ fn n_available(writer: &mut Writer, key: &RecordKey, awaited: &Awaited) -> u64 {
         }
         Err(_) => 1,
     }
-}
-
-/// Reads a stored setting. If it is unreadable, the routers bring it back.
-pub(super) fn stored_setting<T: Bits + Default>(store: &Store, key: MetaKey) -> Setting<T> {
-    let stored = store.get_meta(key).unwrap_or_else(|error| {
-        tracing::warn!(%error, ?key, "cannot read a setting");
-        None
-    });
-    stored.and_then(|bytes| Setting::decode(&bytes)).unwrap_or_default()
 }
 
 /// Executes PUBLISH, SPUBLISH or PUBSUB, and stages its message.

@@ -7,7 +7,7 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
-use router_protocol::settings::{DocumentSetting, NotificationSetting};
+use router_protocol::settings::legacy::Envelope;
 use shard_api::delta::Revision;
 use shard_api::quota::DatabaseSize;
 use shard_api::view::{AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored};
@@ -115,8 +115,7 @@ impl RangeTable {
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
             abandoned_transactions: stats.abandoned_transactions.clone(),
-            notifications: stats.notifications,
-            documents: stats.documents,
+            settings: stats.settings.clone(),
             max_value_bytes: Some(stats.max_value_bytes),
             shard: shard.clone(),
             view,
@@ -141,8 +140,7 @@ pub(crate) struct Stats {
     pub(super) database_sizes: BTreeMap<u8, DatabaseSize>,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
-    pub(super) notifications: NotificationSetting,
-    pub(super) documents: DocumentSetting,
+    pub(super) settings: Envelope,
     pub(super) max_value_bytes: usize,
     pub(super) abandoned_renames: Vec<Rename>,
     pub(super) abandoned_transactions: Vec<AbandonedTransaction>,

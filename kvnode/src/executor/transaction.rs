@@ -404,7 +404,7 @@ impl<'a> Transaction<'a> {
         let Some(staged) = &mut self.staged else {
             let is_early = planted::is(Bug::EventBeforeCommit);
             let batch = if is_early { 0 } else { self.data.writer.last_batch() };
-            let messages = event.messages(self.data.broker.notified_classes);
+            let messages = event.messages(self.data.broker.classes_in(event.database));
             return messages.for_each(|message| self.data.publish(batch, &message));
         };
         staged.n_bytes += event.n_bytes();

@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
 use resp::{CommandDecoder, Decoded, Limits};
 use router_protocol::feed::Request;
-use router_protocol::settings::{Bits, Setting};
+use router_protocol::settings::legacy::Envelope;
 use shell::drain::DrainToken;
-use store::{BatchNo, MetaKey};
+use store::BatchNo;
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
@@ -97,18 +97,11 @@ impl Feed<'_> {
                 Decoded::Rejected(_) => None,
             };
             let request = request.ok_or_else(|| io::Error::other("malformed request on a feed"))?;
-            // Feeds take turns, so that a lesser setting cannot overwrite a greater one.
-            let _turn = match request {
-                Request::Notifications(setting) => {
+            // Feeds take turns, so that one cannot overwrite the settings that another has sent.
+            let _turn = match &request {
+                Request::Settings(sent) => {
                     let turn = self.thread.storing_setting.lock().await;
-                    let current = self.thread.executor.borrow().notifications();
-                    self.store_setting(MetaKey::Notifications, setting, current).await?;
-                    Some(turn)
-                }
-                Request::Documents(setting) => {
-                    let turn = self.thread.storing_setting.lock().await;
-                    let current = self.thread.executor.borrow().documents();
-                    self.store_setting(MetaKey::Documents, setting, current).await?;
+                    self.store_settings(sent).await?;
                     Some(turn)
                 }
                 _ => None,
@@ -123,19 +116,10 @@ impl Feed<'_> {
         Ok(())
     }
 
-    /// Stores a setting, unless the shard has it or a greater one.
-    async fn store_setting<T: Bits + Ord>(
-        &self,
-        key: MetaKey,
-        setting: Setting<T>,
-        current: Setting<T>,
-    ) -> io::Result<()> {
-        if setting <= current {
-            return Ok(());
-        }
-        let store = self.thread.executor.borrow().store().clone();
-        let encoded = setting.encode();
-        let put = move || store.put_meta(key, encoded);
+    /// Stores the settings that are new to the shard.
+    async fn store_settings(&self, sent: &Envelope) -> io::Result<()> {
+        let put = self.thread.executor.borrow().settings_to_store(sent);
+        let Some(put) = put else { return Ok(()) };
         let stored = shell::blocking::run(put).await.map_err(io::Error::other)?;
         stored.map_err(|error| io::Error::other(error.or_fatal()))
     }

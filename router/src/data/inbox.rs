@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use resp::Protocol;
 use resp::commands::Role;
+use router_protocol::settings::{SLOW_THRESHOLD, Target};
 use router_protocol::workload::Cancellation;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -70,8 +70,13 @@ fn execute(request: &Request, worker: &Worker) -> Response {
             thread.scripts.flush();
             Response::default()
         }
+        Request::Settings(sent) => {
+            thread.router.settings.update(|record| record.merge(sent));
+            Response::default()
+        }
         Request::SetSlowThreshold(micros) => {
-            thread.router.slow_threshold_micros.store(*micros, Relaxed);
+            let (target, now_ms) = (Target::from(&SLOW_THRESHOLD), thread.clock.unix_ms());
+            thread.router.settings.update(|record| record.set(target, *micros, now_ms));
             Response::default()
         }
         Request::Users => {

@@ -1,8 +1,8 @@
 //! Shell. A worker's subscribers, waiters and tracking clients, and the feeds on which shards reach
 //! them.
 //!
-//! A worker opens a feed to every shard when a client first needs one, or once keyspace
-//! notifications have been configured. It tells each shard its topics. Whenever it may have missed
+//! A worker opens a feed to every shard when a client first needs one, or once a cluster setting
+//! has been changed. It tells each shard its topics. Whenever it may have missed
 //! an event, it disconnects its subscribers, and tells its tracking clients to drop their caches.
 
 use std::cell::{Cell, RefCell};
@@ -15,11 +15,11 @@ use bytes::Bytes;
 use planted::Bug;
 use resp::Protocol;
 use resp::commands::is_channel_visible;
-use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
+use resp::redis::{Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
 use ring::Feature;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, Request};
-use router_protocol::settings::{DocumentSetting, NotificationSetting};
+use router_protocol::settings::legacy::Envelope;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -86,8 +86,7 @@ pub(crate) struct Messaging {
     /// The prefixes for which the shards report writes.
     tracked: RefCell<Vec<Bytes>>,
     /// The settings that the shards have been sent.
-    notifications: Cell<NotificationSetting>,
-    documents: Cell<DocumentSetting>,
+    settings: RefCell<Envelope>,
 }
 
 impl Messaging {
@@ -107,8 +106,7 @@ impl Messaging {
             unclaimed_until: Cell::default(),
             unclaimed_since: Cell::default(),
             tracked: RefCell::default(),
-            notifications: Cell::default(),
-            documents: Cell::default(),
+            settings: RefCell::default(),
         })
     }
 
@@ -121,8 +119,7 @@ impl Messaging {
     pub(crate) fn install(self: &Rc<Self>, table: &Arc<Table>) {
         let was_supported = self.is_supported();
         let previous = self.table.replace(Arc::clone(table));
-        self.spread(table.notifications);
-        self.spread_documents(table.documents);
+        self.spread_settings();
         if previous.has_same_routes(table) && was_supported {
             return;
         }
@@ -180,29 +177,15 @@ impl Messaging {
         async { is_complete.await.unwrap_or(false) }
     }
 
-    /// Changes the cluster's setting `notify-keyspace-events`.
-    pub(crate) fn set_notifications(self: &Rc<Self>, classes: EventClasses) {
-        let current = *self.thread.router.notifications.lock();
-        self.spread(current.changed_to(classes, self.thread.clock.unix_ms()));
-    }
-
-    /// Sends a setting to all present and future shards, unless they have been sent a greater one.
-    fn spread(self: &Rc<Self>, setting: NotificationSetting) {
-        if setting > self.notifications.get() {
-            self.notifications.set(setting);
-            let mut known = self.thread.router.notifications.lock();
-            *known = setting.max(*known);
+    /// Sends the router's settings to all present and future shards, unless it has done so already.
+    pub(crate) fn spread_settings(self: &Rc<Self>) {
+        let Some(version) = self.table.borrow().document.as_ref().map(|it| it.version()) else {
+            return;
+        };
+        let settings = Envelope::of(&self.thread.router.settings.record(), version);
+        if self.settings.replace(settings.clone()) != settings {
             self.start();
-            self.broadcast(&Request::Notifications(setting));
-        }
-    }
-
-    /// Like [`Self::spread`], for `json-documents`.
-    pub(crate) fn spread_documents(self: &Rc<Self>, setting: DocumentSetting) {
-        if setting > self.documents.get() {
-            self.documents.set(setting);
-            self.start();
-            self.broadcast(&Request::Documents(setting));
+            self.broadcast(&Request::Settings(settings));
         }
     }
 
@@ -320,11 +303,9 @@ impl Messaging {
 
     /// Sends the first requests on a new connection.
     fn on_connected(&self, feed: &Feed) {
-        if !self.notifications.get().is_initial() {
-            feed.send(&Request::Notifications(self.notifications.get()).encode());
-        }
-        if !self.documents.get().is_initial() {
-            feed.send(&Request::Documents(self.documents.get()).encode());
+        let settings = self.settings.borrow().clone();
+        if settings != Envelope::default() {
+            feed.send(&Request::Settings(settings).encode());
         }
         if !self.caches.is_empty() {
             feed.send(&Request::Track(self.tracked.borrow().clone()).encode());

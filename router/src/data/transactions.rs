@@ -135,8 +135,8 @@ impl Transactions {
         databases: Option<OwnDatabases>,
     ) -> Request {
         let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
-        let has_documents = self.thread.router.documents.is_on();
-        let mut request = Request::new(hash, body, Limits { databases, has_documents, ..limits });
+        let documents = self.thread.router.settings.documents();
+        let mut request = Request::new(hash, body, Limits { databases, documents, ..limits });
         request.cluster_version = self.thread.version.get();
         let size_limits = &self.thread.config.database_bytes_max;
         if !size_limits.is_empty() && self.thread.allows(ring::Feature::Isolation) {

@@ -8,10 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::LocalBoxFuture;
 use renaming::Rename;
-use resp::redis::{DiscoveryMode, InfoFields, Sampler, ServerInfo, TopicKind};
+use resp::redis::{DiscoveryMode, EventClasses, InfoFields, Sampler, ServerInfo, TopicKind};
 use resp::{Command, Value};
 use ring::{ClusterVersion, Feature, Point, RangeSet, RingRange};
 use router_protocol::Caller;
+use router_protocol::settings::NOTIFICATIONS;
 use shard_api::Users;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -167,7 +168,7 @@ impl Worker {
         if self.thread.max_value_bytes.replace(max_value_bytes) != max_value_bytes {
             self.clients.borrow().values().for_each(|client| client.update_limits());
         }
-        self.thread.router.documents.install(&table);
+        self.thread.router.settings.install(&table);
         self.messaging.install(&table);
         self.transactions.install(&table);
         if self.table.borrow().has_same_routes(&table) {
@@ -304,8 +305,8 @@ impl Worker {
         }
     }
 
-    /// Collects the data that INFO and TIME report.
-    pub(crate) fn server_info(&self) -> ServerInfo {
+    /// Collects the data that INFO and TIME report to a client that has selected `database`.
+    pub(crate) fn server_info(&self, database: u8) -> ServerInfo {
         let table = self.table.borrow();
         let Thread { config, router, clock, .. } = &*self.thread;
         let metrics = &router.metrics;
@@ -314,7 +315,7 @@ impl Worker {
         let eviction = statistics::eviction(&metrics.statistics());
         ServerInfo {
             unix_micros: clock.unix_micros(),
-            slow_threshold_micros: Some(router.slow_threshold_micros.load(Relaxed)),
+            slow_threshold_micros: Some(router.settings.slow_threshold_micros()),
             process_id: std::process::id(),
             port: config.resp_address.port(),
             uptime_seconds: clock.monotonic().as_secs(),
@@ -334,8 +335,9 @@ impl Worker {
             keyspace_hits: totals.keyspace_hits,
             keyspace_misses: totals.keyspace_misses,
             expired_keys: totals.expired_keys,
-            notified_classes: router.notifications.lock().value,
-            has_documents: router.documents.is_on(),
+            database,
+            notified_classes: EventClasses(router.settings.get(&NOTIFICATIONS, database) as u16),
+            has_documents: router.settings.documents().contains(database),
             evicted_keys: totals.evicted_keys,
             max_stored_bytes: eviction.max_bytes,
             eviction_policies: eviction.policies,

@@ -14,9 +14,10 @@ use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, DiscoveryMode};
 use ring::{DatabaseSet, Feature};
 use router_protocol::MARKER_KEY;
+use router_protocol::settings::legacy::STANDALONE_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use shard_api::{LastBackup, STANDALONE_KEY};
+use shard_api::LastBackup;
 use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 
@@ -57,6 +58,7 @@ pub(super) struct Memory {
     backup: Record<LastBackup>,
     marker: Record<Marker>,
     discovery: DiscoveryMode,
+    /// Holds `standalone-databases` until the cluster has its record of settings.
     standalone: Record<DatabaseSet>,
 }
 
@@ -118,7 +120,9 @@ async fn status(
         api.0.memory.standalone.invalidate();
     }
     status.standalone_databases = standalone_databases(&api).await;
-    status.json_documents = api.0.router.documents.known();
+    let settings = &api.0.router.settings;
+    status.json_databases = settings.is_known().then(|| settings.documents());
+    status.json_documents = status.json_databases.map(|databases| databases.contains(0));
     let table = Arc::clone(&api.0.tables.borrow());
     let router = json!({
         "ring_epoch": table.ring_epoch,
@@ -156,10 +160,13 @@ pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, H
 
 /// Returns the databases in which this router refuses CLUSTER, if they are known.
 async fn standalone_databases(api: &Api) -> Option<DatabaseSet> {
-    let has_list = api.0.tables.borrow().document.as_ref()?.has_standalone_databases();
+    let settings = &api.0.router.settings;
     match api.0.memory.discovery {
-        DiscoveryMode::Auto if has_list => api.0.memory.standalone.read(api).await,
-        DiscoveryMode::Auto | DiscoveryMode::Cluster => Some(DatabaseSet::EMPTY),
+        DiscoveryMode::Auto => match settings.is_known().then(|| settings.standalone())? {
+            Some(list) => Some(list),
+            None => api.0.memory.standalone.read(api).await,
+        },
+        DiscoveryMode::Cluster => Some(DatabaseSet::EMPTY),
         DiscoveryMode::Off => Some((0..DATABASES).collect()),
     }
 }

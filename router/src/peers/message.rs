@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use router_protocol::settings::Record;
 use serde::{Deserialize, Serialize};
 
 use super::filter::ClientFilter;
@@ -29,7 +30,9 @@ pub(crate) enum Request {
     KillScripts { user: Option<u32> },
     /// Empties the script cache.
     FlushScripts,
-    /// Sets `slowlog-log-slower-than`, in microseconds.
+    /// Merges these settings into the router's. Needs cluster version 0.6.
+    Settings(Record),
+    /// Before that, sets `slowlog-log-slower-than`, in microseconds.
     SetSlowThreshold(i64),
     /// Asks for the load of each user.
     Users,

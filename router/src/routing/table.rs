@@ -13,7 +13,7 @@ use renaming::Rename;
 use ring::{
     DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
 };
-use router_protocol::settings::{DocumentSetting, NotificationSetting};
+use router_protocol::settings::Record;
 use shard_api::view::{AbandonedTransaction, Replication};
 use shard_api::{RingMembership, ShardView, value_limit};
 use tokio::time::Instant;
@@ -82,10 +82,8 @@ pub(crate) struct Table {
     pub(crate) abandoned_renames: Vec<Rename>,
     /// Likewise for transactions.
     pub(crate) abandoned_transactions: Vec<AbandonedTransaction>,
-    /// The greatest setting `notify-keyspace-events` of any shard.
-    pub(crate) notifications: NotificationSetting,
-    /// Likewise for `json-documents`.
-    pub(crate) documents: DocumentSetting,
+    /// The settings of all shards, merged.
+    pub(crate) settings: Record,
     /// When each shard last said that it was working on a long command, by RESP address.
     pub(crate) busy_at: BTreeMap<Arc<str>, Instant>,
 }
@@ -149,8 +147,7 @@ impl Table {
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.supports_databases),
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
-            notifications: views.values().map(|view| view.notifications).max().unwrap_or_default(),
-            documents: views.values().map(|view| view.documents).max().unwrap_or_default(),
+            settings: views.values().map(|view| view.settings.record()).collect(),
             max_value_bytes: value_limit::lowest(views.values().map(|view| view.max_value_bytes)),
             busy_at: BTreeMap::new(),
             abandoned_transactions: views

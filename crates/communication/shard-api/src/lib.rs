@@ -15,7 +15,6 @@ pub mod quota;
 mod router_contact;
 mod secret;
 mod server;
-mod standalone;
 mod statistics;
 mod token;
 mod types;
@@ -38,7 +37,6 @@ pub use ring::MIN_LARGE_KEY_BYTES;
 pub use router_contact::RouterContact;
 pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{DeltaQuery, serve, serve_with_half_close};
-pub use standalone::{STANDALONE_DATABASES, STANDALONE_KEY};
 pub use statistics::{
     Activity, CollectionSize, DatabaseActivity, EvictionUsage, HotKey, KeyName, LargeKey,
     MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS, StorageUsage, Usage,

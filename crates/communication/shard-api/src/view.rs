@@ -8,7 +8,7 @@ use renaming::Rename;
 use resp::Command;
 use resp::redis::parse_integer;
 use ring::{DatabaseSet, Point, RangeMap};
-use router_protocol::settings::{DocumentSetting, NotificationSetting};
+use router_protocol::settings::legacy::Envelope;
 use serde::{Deserialize, Serialize};
 
 use crate::delta::{Polled, Tag};
@@ -92,12 +92,9 @@ pub struct ShardView {
     /// Transactions that a router should finish, for the same reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_transactions: Vec<AbandonedTransaction>,
-    /// The stored setting `notify-keyspace-events`.
-    #[serde(default, skip_serializing_if = "NotificationSetting::is_initial")]
-    pub notifications: NotificationSetting,
-    /// The stored setting `json-documents`.
-    #[serde(default, skip_serializing_if = "DocumentSetting::is_initial")]
-    pub documents: DocumentSetting,
+    /// The stored cluster settings.
+    #[serde(flatten)]
+    pub settings: Envelope,
     /// The largest value that suits the shard and its routers; see [`crate::value_limit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_value_bytes: Option<usize>,
@@ -244,8 +241,7 @@ mod tests {
         let view = ShardView {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
-            notifications: Default::default(),
-            documents: Default::default(),
+            settings: Envelope::default(),
             max_value_bytes: None,
             shard,
             view: 7,

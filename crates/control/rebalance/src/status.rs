@@ -66,9 +66,12 @@ pub struct Status {
     /// The databases in which CLUSTER is refused, if known. Filled in by the router.
     #[serde(default)]
     pub standalone_databases: Option<DatabaseSet>,
-    /// Whether the JSON commands are on, if known. Filled in by the router.
+    /// Whether the JSON commands are on in database 0, if known. Filled in by the router.
     #[serde(default)]
     pub json_documents: Option<bool>,
+    /// Likewise all databases in which they are on.
+    #[serde(default)]
+    pub json_databases: Option<DatabaseSet>,
     /// The policy of each database that evicts keys. Filled in by the router.
     #[serde(default)]
     pub eviction_policies: Vec<EvictionPolicy>,

@@ -36,7 +36,7 @@ impl<'a> Call<'a> {
         let Self { command, spec, keys } = self;
         let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
         // A router may have queued the command before it knew the setting.
-        if spec.is_json() && !limits.has_documents {
+        if spec.is_json() && !key.database().is_some_and(|it| limits.documents.contains(it)) {
             return Err(unknown_command_error(command.name(), command.args().skip(1)).into());
         }
         let mut ctx = Context {

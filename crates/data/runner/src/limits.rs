@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use commands::CommandError;
 use resp::redis::OwnDatabases;
+use ring::DatabaseSet;
 
 /// The error for a write that its shard has no room for.
 pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -25,8 +26,8 @@ pub struct Limits {
     pub max_transaction_time: Duration,
     /// The databases to which the request's user is confined.
     pub databases: Option<OwnDatabases>,
-    /// Whether the JSON commands exist.
-    pub has_documents: bool,
+    /// The databases in which the JSON commands exist.
+    pub documents: DatabaseSet,
     /// See [`commands::Context::allows_prefix`].
     pub allows_prefix: bool,
 }

@@ -236,7 +236,8 @@ impl<B: Backend> Host for Run<'_, B> {
 
 impl<'a, B: Backend> Run<'a, B> {
     fn try_call(&mut self, command: &Command) -> Result<Reply, CommandError> {
-        let spec = lookup(command.name()).filter(|it| self.limits.has_documents || !it.is_json());
+        let has_documents = || self.limits.documents.contains(self.backend.hash().database);
+        let spec = lookup(command.name()).filter(|it| !it.is_json() || has_documents());
         let spec = spec.ok_or_else(|| unknown(command))?;
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());

@@ -28,9 +28,11 @@ pub enum MetaKey {
     Stamp,
     /// The flushes whose records may still be stored. Only the writer changes them.
     Flushes,
-    /// The setting `notify-keyspace-events`.
+    /// The record of the cluster settings. Needs cluster version 0.6.
+    Settings,
+    /// The setting `notify-keyspace-events`, as stored before that.
     Notifications,
-    /// The setting `json-documents`.
+    /// Likewise `json-documents`.
     Documents,
     /// The newest [`LogMarker`] of an archiver.
     LogMarker,
@@ -51,6 +53,7 @@ impl MetaKey {
             Self::VersionLimit => b"version limit",
             Self::Stamp => b"stamp",
             Self::Flushes => b"flushes",
+            Self::Settings => b"settings",
             Self::Notifications => b"notifications",
             Self::Documents => b"documents",
             Self::LogMarker => LogMarker::KEY,

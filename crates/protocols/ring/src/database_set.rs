@@ -14,6 +14,8 @@ impl DatabaseSet {
     pub const CAPACITY: u8 = 16;
     /// The empty set.
     pub const EMPTY: Self = Self(0);
+    /// Every database.
+    pub const ALL: Self = Self(!0);
     /// Databases 1 to 15.
     pub const NONZERO: Self = Self(!1);
 

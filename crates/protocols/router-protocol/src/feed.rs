@@ -10,7 +10,7 @@ use resp::redis::{Message, Namespace, Topic, TopicKind};
 use resp::{Command, Value};
 use ring::Point;
 
-use super::settings::{DocumentSetting, NotificationSetting};
+use super::settings::legacy::Envelope;
 
 /// The error for pub/sub and blocking while some process is too old for them.
 pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
@@ -88,10 +88,8 @@ pub enum Request {
         /// At most [`MAX_RELAYED_BYTES`].
         payload: Bytes,
     },
-    /// The shard must store this setting, unless it has a greater one, before the next request.
-    Notifications(NotificationSetting),
-    /// Likewise for `json-documents`. Needs cluster version 0.5.
-    Documents(DocumentSetting),
+    /// The shard must merge these settings with its own, and store them, before the next request.
+    Settings(Envelope),
     /// From now on, the worker wants to hear of all writes to keys with one of these prefixes.
     Track(Vec<Bytes>),
 }
@@ -115,12 +113,7 @@ impl Request {
             Self::Join(router) => frame("JOIN", &[*router], &[]),
             Self::Listen(worker) => frame("LISTEN", &[*worker], &[]),
             Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
-            Self::Notifications(NotificationSetting { version, value }) => {
-                frame("NOTIFICATIONS", &[*version, value.0.into()], &[])
-            }
-            Self::Documents(DocumentSetting { version, value }) => {
-                frame("DOCUMENTS", &[*version, u64::from(*value)], &[])
-            }
+            Self::Settings(envelope) => envelope.to_requests(),
             Self::Track(prefixes) => frame("TRACK", &[], &Vec::from_iter(prefixes)),
         }
     }
@@ -150,16 +143,10 @@ impl Request {
                 let payload = command.arg_bytes(2).filter(|it| it.len() <= MAX_RELAYED_BYTES)?;
                 Self::Relay { to: number(1)?, payload }
             }
-            (b"NOTIFICATIONS", 3) => {
-                Self::Notifications((number(1)?, u16::try_from(number(2)?).ok()?).into())
-            }
-            (b"DOCUMENTS", 3) => {
-                Self::Documents((number(1)?, u16::try_from(number(2)?).ok()?).into())
-            }
             (b"TRACK", words) if words <= 1 + MAX_TRACKED_PREFIXES => {
                 Self::Track(command.args().skip(1).map(Bytes::copy_from_slice).collect())
             }
-            _ => return None,
+            _ => Self::Settings(Envelope::from_request(command)?),
         })
     }
 }

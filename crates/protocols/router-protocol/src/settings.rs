@@ -1,111 +1,190 @@
-//! Pure. The cluster's settings that every shard stores: `notify-keyspace-events` and
-//! `json-documents`.
+//! Pure. The cluster settings, which CONFIG SET changes for all routers and shards (ADR 72).
+//!
+//! Each is declared once, here. The declaration is all that CONFIG, the stored [`Record`], backups
+//! and restores need. A value is a number everywhere but in commands and backups, which have text.
 
-use bytes::Bytes;
-use resp::redis::EventClasses;
-use serde::{Deserialize, Serialize};
+use std::fmt;
 
-/// The setting `notify-keyspace-events`.
-pub type NotificationSetting = Setting<EventClasses>;
-/// The setting `json-documents`. Until it is changed, the ring document decides (ADR 67).
-pub type DocumentSetting = Setting<bool>;
+use resp::redis::{
+    EventClasses, JSON_DOCUMENTS, NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, SLOW_THRESHOLD_SETTING,
+    parse_integer,
+};
+use ring::{DatabaseSet, RingDocument};
 
-/// A value that is stored and sent as 16 bits.
-pub trait Bits: Copy {
-    /// Encodes the value.
-    fn to_bits(self) -> u16;
-    /// Decodes a value.
-    fn from_bits(bits: u16) -> Self;
+pub mod legacy;
+mod record;
+mod values;
+
+pub use record::Record;
+pub use values::Values;
+
+/// The name under which CONFIG GET lists all [`Values`].
+pub const LISTING: &str = "cluster-settings";
+
+/// The declaration of a setting.
+pub struct Setting {
+    /// The name in CONFIG, in the record and in backups.
+    pub name: &'static str,
+    /// Whether databases can have different values.
+    pub is_per_database: bool,
+    /// When a restore sets it.
+    pub adoption: Adoption,
+    /// The value that asks for nothing.
+    pub off: i64,
+    /// The value until it is changed, if that depends on how the cluster was created. Otherwise it
+    /// is `off`.
+    pub default: Option<fn(&RingDocument) -> i64>,
+    /// Parses a value. An error is the text of a reply.
+    pub parse: fn(&[u8]) -> Result<i64, &'static str>,
+    /// The inverse of `parse`.
+    pub format: fn(i64) -> String,
 }
 
-impl Bits for EventClasses {
-    fn to_bits(self) -> u16 {
-        self.0
+/// When a restore or an import gives an empty database the value of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adoption {
+    /// Before the first key, because applications choose by it how they store their keys.
+    BeforeKeys,
+    /// After the last key, so that it does not apply to those writes, and only while it is off.
+    AfterKeys,
+}
+
+/// Every setting.
+pub static SETTINGS: [&Setting; 4] = [&DOCUMENTS, &NOTIFICATIONS, &SLOW_THRESHOLD, &STANDALONE];
+
+/// 1 if the JSON commands exist, and otherwise 0 (ADR 67).
+pub static DOCUMENTS: Setting = Setting {
+    name: JSON_DOCUMENTS,
+    is_per_database: true,
+    adoption: Adoption::BeforeKeys,
+    off: 0,
+    default: Some(|document| document.has_documents_by_default().into()),
+    parse: |text| match text.to_ascii_lowercase().as_slice() {
+        b"yes" => Ok(1),
+        b"no" => Ok(0),
+        _ => Err("ERR json-documents takes yes or no"),
+    },
+    format: |value| if value == 0 { "no" } else { "yes" }.to_owned(),
+};
+
+/// The bits of the [`EventClasses`] that are published (ADR 46).
+pub static NOTIFICATIONS: Setting = Setting {
+    name: NOTIFY_KEYSPACE_EVENTS,
+    is_per_database: true,
+    adoption: Adoption::AfterKeys,
+    off: 0,
+    default: None,
+    parse: |text| Ok(EventClasses::parse(text)?.0.into()),
+    format: |value| EventClasses(value as u16).to_string(),
+};
+
+/// The threshold of the slow log in microseconds. While it is off, each router's option applies.
+pub static SLOW_THRESHOLD: Setting = Setting {
+    name: SLOW_THRESHOLD_SETTING,
+    is_per_database: false,
+    adoption: Adoption::AfterKeys,
+    off: i64::MIN,
+    default: None,
+    parse: |text| match parse_integer(text) {
+        Some(micros) => Ok(micros.max(i64::MIN + 1)),
+        None if text.eq_ignore_ascii_case(b"default") => Ok(i64::MIN),
+        None => Err(NOT_AN_INTEGER),
+    },
+    format: |value| if value == i64::MIN { "default".to_owned() } else { value.to_string() },
+};
+
+/// The bits of the [`DatabaseSet`] in which CLUSTER is refused (ADR 50).
+pub static STANDALONE: Setting = Setting {
+    name: "standalone-databases",
+    is_per_database: false,
+    adoption: Adoption::BeforeKeys,
+    off: 0,
+    default: Some(|document| match document.has_standalone_databases() {
+        true => DatabaseSet::NONZERO.bits().into(),
+        false => 0,
+    }),
+    parse: |text| match DatabaseSet::parse(text) {
+        Some(list) if !list.contains(0) => Ok(list.bits().into()),
+        _ => {
+            Err("ERR standalone-databases takes databases from 1 to 15, separated by commas; for \
+                  database 0, run the router with --discovery off")
+        }
+    },
+    format: |value| DatabaseSet::from_bits(value as u16).to_string(),
+};
+
+impl Setting {
+    /// Finds the setting of a name such as `json-documents` or `json-documents@3`, ignoring case.
+    pub fn named_by(word: &[u8]) -> Option<&'static Self> {
+        let name = word.split(|byte| *byte == b'@').next()?;
+        SETTINGS.into_iter().find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
     }
 
-    fn from_bits(bits: u16) -> Self {
-        Self(bits)
+    /// The value until it is changed.
+    pub fn default_in(&self, document: &RingDocument) -> i64 {
+        self.default.map_or(self.off, |default| default(document))
     }
 }
 
-impl Bits for bool {
-    fn to_bits(self) -> u16 {
-        self.into()
-    }
-
-    fn from_bits(bits: u16) -> Self {
-        bits != 0
+impl PartialEq for Setting {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
     }
 }
 
-/// A value of a setting. Every shard stores one and shows it in its view. Routers send the
-/// greatest that they know to all shards.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "(u64, u16)", into = "(u64, u16)", bound = "T: Bits")]
-pub struct Setting<T> {
-    /// Orders the changes. It is 0 until the first one.
-    pub version: u64,
-    /// What the latest change has set.
-    pub value: T,
-}
-
-impl<T: Bits> From<(u64, u16)> for Setting<T> {
-    fn from((version, bits): (u64, u16)) -> Self {
-        Self { version, value: T::from_bits(bits) }
+impl fmt::Debug for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
     }
 }
 
-impl<T: Bits> From<Setting<T>> for (u64, u16) {
-    fn from(setting: Setting<T>) -> Self {
-        (setting.version, setting.value.to_bits())
+/// A setting and the databases that a command names, as in `json-documents@1,2`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Target {
+    /// The setting.
+    pub setting: &'static Setting,
+    /// `None` stands for the whole cluster.
+    pub databases: Option<DatabaseSet>,
+}
+
+impl Target {
+    /// Parses a name. Returns `None` if it is not that of a setting, and the text of a reply if its
+    /// databases are invalid.
+    pub fn parse(word: &[u8]) -> Option<Result<Self, String>> {
+        let setting = Setting::named_by(word)?;
+        let name = setting.name;
+        let list = word.get(name.len() + 1..).map(DatabaseSet::parse);
+        Some(match list {
+            None => Ok(setting.into()),
+            Some(_) if !setting.is_per_database => {
+                Err(format!("ERR {name} applies to the whole cluster; name no database"))
+            }
+            Some(Some(list)) if !list.is_empty() => Ok(Self { setting, databases: Some(list) }),
+            Some(_) => Err(format!(
+                "ERR {name}@ takes databases from 0 to 15, separated by commas, as in {name}@1,2"
+            )),
+        })
+    }
+
+    /// The setting in one database.
+    pub fn of(setting: &'static Setting, database: u8) -> Self {
+        Self { setting, databases: Some(DatabaseSet::from_iter([database])) }
     }
 }
 
-impl<T: Bits> Setting<T> {
-    /// Whether the setting has never been changed.
-    pub const fn is_initial(&self) -> bool {
-        self.version == 0
+impl From<&'static Setting> for Target {
+    fn from(setting: &'static Setting) -> Self {
+        Self { setting, databases: None }
     }
+}
 
-    /// The setting that replaces this one at the Unix time `now_ms`. The time orders a change after
-    /// one that only a shard that is unreachable now has seen.
-    #[must_use]
-    pub fn changed_to(self, value: T, now_ms: u64) -> Self {
-        Self { version: self.version.saturating_add(1).max(now_ms), value }
-    }
-
-    /// The stored form.
-    pub fn encode(self) -> Bytes {
-        [&self.version.to_be_bytes()[..], &self.value.to_bits().to_be_bytes()].concat().into()
-    }
-
-    /// Decodes the stored form. Returns `None` if it is malformed.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (version, bits) = bytes.split_first_chunk()?;
-        Some((u64::from_be_bytes(*version), u16::from_be_bytes(bits.try_into().ok()?)).into())
+/// The inverse of [`Target::parse`].
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.setting.name)?;
+        self.databases.map_or(Ok(()), |databases| write!(f, "@{databases}"))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_stored_form_is_stable() {
-        let stored = b"\0\0\0\0\0\0\x01\x02\x10\x40";
-        let classes = EventClasses::parse(b"Ex").unwrap();
-        let setting = NotificationSetting { version: 258, value: classes };
-        assert_eq!(NotificationSetting::decode(stored), Some(setting));
-        assert_eq!(setting.encode(), stored[..]);
-        assert_eq!(NotificationSetting::decode(&stored[1..]), None);
-        let documents = DocumentSetting { version: 258, value: true };
-        assert_eq!(documents.encode(), b"\0\0\0\0\0\0\x01\x02\0\x01"[..]);
-        assert_eq!(DocumentSetting::decode(&documents.encode()), Some(documents));
-    }
-
-    #[test]
-    fn a_change_wins_even_if_the_clock_is_behind() {
-        let first = NotificationSetting::default().changed_to(EventClasses::HASH, 1_000);
-        assert!(first.changed_to(EventClasses::default(), 5) > first);
-    }
-}
+mod tests;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bulk::{DatabaseMap, Page};
 use rdb::{Item, Part, Value};
 use ring::{DatabaseSet, Point, RingRange};
+use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, SETTINGS, STANDALONE, Values};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -56,14 +57,48 @@ pub(crate) struct Manifest {
     pub(crate) shards: Vec<Shard>,
 }
 
-/// The settings that CONFIG SET changes, on which the applications depend.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings that CONFIG SET changes. Those that release 0.5.0 restores have fields of their
+/// own, with the value in database 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     pub(crate) standalone_databases: DatabaseSet,
     pub(crate) notify_keyspace_events: String,
     /// Release 0.4.0 records none, and has no JSON commands.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) json_documents: bool,
+    /// The other settings unless they are unset, and the databases that differ from database 0.
+    #[serde(default, skip_serializing_if = "Values::is_empty")]
+    pub(crate) others: Values,
+}
+
+impl From<Values> for Settings {
+    fn from(mut values: Values) -> Self {
+        let standalone = values.get(&STANDALONE, 0).unwrap_or(STANDALONE.off);
+        let documents = values.get(&DOCUMENTS, 0).unwrap_or(DOCUMENTS.off);
+        let notify_keyspace_events = values.0.remove(NOTIFICATIONS.name).unwrap_or_default();
+        for setting in SETTINGS {
+            let is_unset = setting.default.is_none() && values.get(setting, 0) == Some(setting.off);
+            if is_unset || [&STANDALONE, &DOCUMENTS].contains(&setting) {
+                values.0.remove(setting.name);
+            }
+        }
+        Self {
+            standalone_databases: DatabaseSet::from_bits(standalone as u16),
+            notify_keyspace_events,
+            json_documents: documents != DOCUMENTS.off,
+            others: values,
+        }
+    }
+}
+
+impl Settings {
+    /// The values that a restore copies, which are all but the standalone databases.
+    pub(crate) fn into_values(self) -> Values {
+        let mut values = self.others;
+        values.insert(&DOCUMENTS, self.json_documents.into());
+        values.0.insert(NOTIFICATIONS.name.to_owned(), self.notify_keyspace_events);
+        values
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

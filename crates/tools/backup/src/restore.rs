@@ -285,12 +285,12 @@ impl Run<'_> {
         self.check_cluster(MAX_PAUSE_IN_USE).await?;
         let is_vacant = self.cluster.is_empty().await?;
         let occupancy = if is_vacant { Occupancy::Vacant } else { Occupancy::InUse };
-        self.adopt_discovery(occupancy).await?;
+        let settings = self.adopt_before_keys(occupancy).await?;
         let write = async |batch: &[Write]| self.write(batch, None).await;
         let read = async |rdb, ()| self.for_each_batch(rdb, &write).await;
         self.backup.for_each_chunk("restoring", self.progress, |(), _| {}, (), read).await?;
         self.load_libraries().await?;
-        self.adopt_notifications(occupancy).await?;
+        self.adopt_after_keys(&settings).await?;
         self.check_presence().await?;
         // This also completes an unfinished restore, after which the cluster is backed up again.
         if !self.has_left_out_keys.get()
@@ -367,7 +367,7 @@ impl Run<'_> {
         max_pause: Duration,
     ) -> Result<(), Error> {
         let occupancy = if claim.is_some() { Occupancy::Vacant } else { Occupancy::InUse };
-        self.adopt_discovery(occupancy).await?;
+        let settings = self.adopt_before_keys(occupancy).await?;
         let start_ms = self.cluster.now_ms().await?;
         let databases = self.options.databases.clone();
         let add = move |digest: &mut Digest, item| match renumber(item, &databases) {
@@ -386,7 +386,7 @@ impl Run<'_> {
             .await?;
         self.check_claim(claim).await?;
         self.load_libraries().await?;
-        self.adopt_notifications(occupancy).await?;
+        self.adopt_after_keys(&settings).await?;
         self.check_equality(&expected.into_inner(), start_ms, max_pause).await
     }
 

@@ -11,13 +11,13 @@ mod batch;
 mod cluster;
 mod databases;
 mod digest;
-mod documents;
 mod error;
 mod expiry;
 mod export;
 mod libraries;
 mod marker;
 mod progress;
+mod settings;
 mod snapshot;
 mod version;
 mod write;
@@ -34,6 +34,7 @@ pub use libraries::{Libraries, LibraryPolicy};
 pub use marker::{Marker, MarkerState, Operation};
 pub use progress::{Progress, Reading};
 pub use rdb::Dialect;
+pub use settings::SourceSettings;
 pub use snapshot::{Page, Position, Snapshot, wait_for_snapshots_to_end};
 
 /// The remedies for a database that should not answer CLUSTER, the less disruptive one first.

@@ -78,7 +78,7 @@ pub async fn import_file(
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         check_cluster(cluster, &contents, options, progress).await?;
-        cluster.adopt_documents(contents.has_documents, progress).await?;
+        cluster.adopt_documents(contents.has_documents, &options.databases, progress).await?;
         claim.start().await?;
         claim.add_databases(contents.databases()).await?;
         let (sender, mut receiver) = mpsc::channel(1);

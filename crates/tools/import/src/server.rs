@@ -122,7 +122,7 @@ pub async fn import_server(
             let targets = sources.filter_map(|database| options.databases.target(*database));
             discovery::check(cluster, targets, progress).await?;
         }
-        cluster.adopt_documents(has_json, progress).await?;
+        cluster.adopt_documents(has_json, &options.databases, progress).await?;
         Importer::new(source, &claim, list, options, progress).run().await
     };
     claim.hold(Box::pin(work)).await

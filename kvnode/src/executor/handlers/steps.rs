@@ -198,7 +198,7 @@ impl Executor {
             versions,
             pages,
             answers,
-            notified_classes: self.notifications().value,
+            notified_classes: self.data.broker.notified_classes,
         }))
     }
 

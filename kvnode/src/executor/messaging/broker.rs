@@ -11,8 +11,8 @@ use commands::CommandError;
 use resp::Command;
 use resp::commands::{Id, arity_error, is_channel_visible, unknown_subcommand_error};
 use resp::redis::{
-    Audience, EventClasses, Glob, KeyEvent, MatchBudget, Message, Namespace, OwnDatabases, Reply,
-    SubscriberIndex, Subscribers, Topic, TopicKind, check_not_sentinel_event,
+    Audience, DATABASES, EventClasses, Glob, KeyEvent, MatchBudget, Message, Namespace,
+    OwnDatabases, Reply, SubscriberIndex, Subscribers, Topic, TopicKind, check_not_sentinel_event,
 };
 use router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
@@ -77,8 +77,10 @@ struct Backlog {
 pub(crate) struct Broker {
     pub(crate) succession: Succession,
     pub(super) relay: Relay,
-    /// The keyspace events to publish.
+    /// The keyspace events that commands emit, which are those that any database publishes.
     pub(crate) notified_classes: EventClasses,
+    /// The keyspace events that each database publishes.
+    classes_by_database: [EventClasses; DATABASES as usize],
     feeds: BTreeMap<u64, Feed>,
     /// For each topic, the number of subscribers behind each feed.
     index: SubscriberIndex<u64>,
@@ -96,6 +98,7 @@ impl Default for Broker {
             succession: Succession::default(),
             relay: Relay::default(),
             notified_classes: EventClasses::default(),
+            classes_by_database: Default::default(),
             feeds: BTreeMap::new(),
             index: SubscriberIndex::default(),
             backlog: Some(Backlog::default()),
@@ -250,7 +253,28 @@ impl Broker {
 
     /// Stages the messages of a keyspace event, like those of [`Self::execute`].
     pub(crate) fn stage_event(&mut self, event: &KeyEvent) {
-        self.staged.0.extend(event.messages(self.notified_classes));
+        self.staged.0.extend(event.messages(self.classes_in(event.database)));
+    }
+
+    /// Sets the keyspace events of each database. Returns whether some database that publishes any
+    /// has changed.
+    pub(crate) fn set_notified_classes(&mut self, classes_in: impl Fn(u8) -> EventClasses) -> bool {
+        let mut has_new_events = false;
+        for (classes, database) in self.classes_by_database.iter_mut().zip(0..) {
+            let new = classes_in(database);
+            has_new_events |= std::mem::replace(classes, new) != new && new.is_active();
+        }
+        self.notified_classes = self.classes_of_any_database();
+        has_new_events
+    }
+
+    pub(crate) fn classes_in(&self, database: u8) -> EventClasses {
+        self.classes_by_database.get(usize::from(database)).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn classes_of_any_database(&self) -> EventClasses {
+        let active = self.classes_by_database.into_iter().filter(|classes| classes.is_active());
+        active.fold(EventClasses::default(), |all, classes| all | classes)
     }
 
     /// Records that the backlog lacks messages, so that no late router can have a complete replay.

@@ -10,7 +10,7 @@ fn an_event_waits_for_the_batch_of_its_write() {
     let mut shard = Fixture::new();
     let mut events = shard.executor.open_feed(1).unwrap();
     let broker = &mut shard.executor.data.broker;
-    broker.notified_classes = EventClasses::parse(b"E$").unwrap();
+    broker.set_notified_classes(|_| EventClasses::parse(b"E$").unwrap());
     broker.set_count(1, &Topic::shared(TopicKind::Channel, "__keyevent@0__:set".into()), 1);
     broker.start(1, None);
     events.try_recv().expect("the start of the feed");
@@ -88,7 +88,7 @@ fn xdel_is_announced_only_if_an_entry_is_deleted() {
 fn events_of(shard: &mut Fixture, line: &str) -> String {
     let mut events = shard.executor.open_feed(1).unwrap();
     let broker = &mut shard.executor.data.broker;
-    broker.notified_classes = EventClasses::parse(b"KA").unwrap();
+    broker.set_notified_classes(|_| EventClasses::parse(b"KA").unwrap());
     let topic = Topic::shared(TopicKind::Channel, "__keyspace@0__:h".into());
     broker.set_count(1, &topic, 1);
     broker.start(1, None);

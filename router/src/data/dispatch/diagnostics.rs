@@ -1,12 +1,12 @@
 //! Shell. The commands that concern the clients of all routers: CLIENT LIST, KILL and UNBLOCK,
-//! SCRIPT KILL and FLUSH, MONITOR, and setting the threshold of the slow log.
+//! SCRIPT KILL and FLUSH, and MONITOR.
 
 use std::borrow::Cow;
 use std::rc::{Rc, Weak};
 
 use resp::Command;
 use resp::commands::{Role, arity_error};
-use resp::redis::{NOT_AN_INTEGER, Reply, SLOW_THRESHOLD_SETTING, Session, parse_integer};
+use resp::redis::{NOT_AN_INTEGER, Reply, Session, parse_integer};
 use ring::{ClusterVersion, Feature};
 use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
@@ -82,20 +82,6 @@ pub(super) fn kill_scripts(session: &Session, worker: &Worker) -> DeferredReply 
             _ => Ok(Reply::Ok),
         }
     })
-}
-
-pub(super) fn sets_slow_threshold(command: &Command) -> bool {
-    command.len() == 4 && command.arg_is(1, "SET") && command.arg_is(2, SLOW_THRESHOLD_SETTING)
-}
-
-/// A router that does not respond keeps its threshold, like one that starts later.
-pub(super) fn set_slow_threshold(command: &Command, thread: &Rc<Thread>) -> Plan {
-    let micros = command.arg(3).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
-    let thread = Rc::clone(thread);
-    Ok(Box::pin(async move {
-        ask_routers(Request::SetSlowThreshold(micros), &thread).await;
-        Ok(Reply::Ok)
-    }))
 }
 
 /// Empties the script cache of every router. The stored scripts may be deleted afterwards.

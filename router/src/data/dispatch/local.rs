@@ -7,22 +7,20 @@ use std::time::Duration;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
-    CommandResult, JSON_DOCUMENTS, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted,
-    execute_acl, execute_server_command, time_reply,
+    CommandResult, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted, execute_acl,
+    execute_server_command, time_reply,
 };
 
 use super::DispatchContext;
-use super::diagnostics::{
-    kill_clients, kill_scripts, list_clients, set_slow_threshold, sets_slow_threshold,
-    start_monitor, unblock_client,
-};
-use super::documents::{Treatment, plan_probe, plan_setting, treat};
+use super::diagnostics::{kill_clients, kill_scripts, list_clients, start_monitor, unblock_client};
+use super::documents::{Treatment, plan_probe, treat};
 use super::pubsub::unsubscribe_all;
-use super::tracking::{change_tracking, inspect_tracking, set_notifications, sets_notifications};
+use super::tracking::{change_tracking, inspect_tracking};
 use crate::PipelineOrder;
 use crate::commands::tracking::Tracking;
 use crate::data::client::{Action, Client, ClientState, DeferredReply, ReplyMode, Work};
-use crate::data::standalone::{plan_cluster, plan_config};
+use crate::data::settings;
+use crate::data::standalone::plan_cluster;
 use crate::data::worker::Worker;
 
 impl ClientState {
@@ -64,16 +62,11 @@ impl ClientState {
             Id::Client if command.arg_is(1, "TRACKING") => {
                 change_tracking(command, tracking.as_deref(), session, connection, ctx)
             }
-            Id::Config if sets_notifications(command) => set_notifications(command, ctx.worker),
-            Id::Config if sets_slow_threshold(command) => set_slow_threshold(command, thread),
+            Id::Config => settings::plan(command, session.database(), ctx.worker)?,
             Id::Script | Id::Function => Ok(kill_scripts(session, ctx.worker)),
-            Id::Config if command.arg_is(2, JSON_DOCUMENTS) => {
-                Ok(plan_setting(command, ctx.worker)?)
-            }
             Id::Command | Id::Info | Id::Module => {
                 Ok(plan_probe(id, command, session.database(), ctx.worker)?)
             }
-            Id::Config => Ok(plan_config(command, ctx.worker)?),
             Id::Cluster => {
                 Ok(plan_cluster(command, &self.discovery, session.database(), ctx.worker)?)
             }
@@ -129,8 +122,7 @@ impl ClientState {
             Id::Config | Id::Info => {
                 let server_info = ServerInfo {
                     command_stats: metrics.command_stats(),
-                    database: self.session.database(),
-                    ..ctx.worker.server_info()
+                    ..ctx.worker.server_info(self.session.database())
                 };
                 execute_server_command(spec.id, command, &server_info)
             }
@@ -144,7 +136,11 @@ impl ClientState {
             Id::SlowLog => metrics.slow_log.lock().execute(command),
             // A data command is local only if it asks for HELP.
             _ if matches!(spec.kind, Kind::Server | Kind::Read | Kind::Write) => {
-                execute_server_command(spec.id, command, &ctx.worker.server_info())
+                execute_server_command(
+                    spec.id,
+                    command,
+                    &ctx.worker.server_info(self.session.database()),
+                )
             }
             _ => self.execute_connection_command(spec.id, command),
         }
@@ -170,7 +166,8 @@ impl ClientState {
     /// Answers a JSON command that is turned off, or may be. Returns false if it runs as usual.
     #[cold]
     pub(super) fn intercept_json(&mut self, command: &Command, ctx: &DispatchContext) -> bool {
-        let treatment = treat(command, ctx.worker);
+        let database = self.session.transaction().selected().unwrap_or(self.session.database());
+        let treatment = treat(command, database, ctx.worker);
         if !matches!(treatment, Treatment::Usual) {
             self.session.reject_command();
         }
@@ -197,7 +194,8 @@ impl ClientState {
     }
 
     fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
-        self.session.lists_json_module = self.thread.router.documents.is_on();
+        self.session.lists_json_module =
+            self.thread.router.settings.documents().contains(self.session.database());
         let was_locked = self.session.is_locked();
         let mut refused_name = None;
         let check = |name: &[u8], given: &[u8]| {

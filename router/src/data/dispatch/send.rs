@@ -67,7 +67,8 @@ impl<'a> Sender<'a> {
 
     #[inline]
     fn header(&self, entry: &PipelineEntry) -> Header {
-        let has_documents = self.ctx.worker.thread.router.documents.is_on();
+        let has_documents =
+            self.ctx.worker.thread.router.settings.documents().contains(entry.database);
         Header { client: self.client_id, has_documents, ..entry.header() }
     }
 

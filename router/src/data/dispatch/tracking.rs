@@ -1,11 +1,11 @@
-//! Shell. The commands that set up client-side caching and keyspace notifications.
+//! Shell. The commands that set up client-side caching.
 
 use std::borrow::Cow;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use resp::commands::arity_error;
-use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply, Session};
+use resp::redis::{CommandResult, Reply, Session};
 use resp::{Command, Protocol};
 use ring::Feature;
 
@@ -106,33 +106,6 @@ pub(super) fn change_tracking(
         worker.messaging.caches.confirm(id);
         Ok(Reply::Ok)
     }))
-}
-
-/// Whether this is a CONFIG SET of `notify-keyspace-events` alone.
-pub(super) fn sets_notifications(command: &Command) -> bool {
-    command.len() == 4 && command.arg_is(1, "SET") && command.arg_is(2, NOTIFY_KEYSPACE_EVENTS)
-}
-
-/// Plans that command. Its reply waits until every shard has stored the setting.
-pub(super) fn set_notifications(
-    command: &Command,
-    worker: &Rc<Worker>,
-) -> Result<DeferredReply, Cow<'static, str>> {
-    let classes = EventClasses::parse(command.arg(3).unwrap_or_default())?;
-    let worker = Rc::clone(worker);
-    Ok(Box::pin(async move {
-        check_upgraded(&worker)?;
-        worker.messaging.set_notifications(classes);
-        await_setting(&worker).await
-    }))
-}
-
-/// Waits until every shard has stored the settings that it has been sent.
-pub(super) async fn await_setting(worker: &Worker) -> Result<Reply, Cow<'static, str>> {
-    if worker.messaging.synced().await {
-        return Ok(Reply::Ok);
-    }
-    Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
 }
 
 fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {

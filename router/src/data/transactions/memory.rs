@@ -46,7 +46,7 @@ pub(super) fn limits(config: &Config, max_value_bytes: usize) -> Limits {
         max_atomic_bytes: budget.max_written_bytes,
         max_transaction_time: config.script_time_max,
         databases: None,
-        has_documents: false,
+        documents: ring::DatabaseSet::EMPTY,
         allows_prefix: true,
     }
 }

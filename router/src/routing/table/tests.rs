@@ -38,8 +38,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
         ShardView {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
-            notifications: Default::default(),
-            documents: Default::default(),
+            settings: Default::default(),
             max_value_bytes: None,
             shard,
             database_sizes: Default::default(),

@@ -22,7 +22,7 @@ const HASH: KeyHash =
     KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
 const LIMITS: Limits = Limits {
     databases: None,
-    has_documents: true,
+    documents: ring::DatabaseSet::ALL,
     allows_prefix: true,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,

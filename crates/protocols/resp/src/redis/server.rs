@@ -9,9 +9,9 @@ use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
 use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
-    CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, JSON_DOCUMENTS,
-    MAX_SLOW_COMMANDS, NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING,
-    introspection, modules, parse_integer, parse_timeout_ms,
+    CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS,
+    NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING, introspection, modules,
+    parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -126,17 +126,9 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
                  and --eviction-bytes, or spec.eviction in a KvCluster"
                 .into())
         }
-        (b"set", words) if (2..words).any(|it| command.arg_is(it, "notify-keyspace-events")) => {
-            Err("ERR only notify-keyspace-events can be set; send it alone, with its flags".into())
-        }
-        (b"set", words) if (2..words).any(|it| command.arg_is(it, SLOW_THRESHOLD_SETTING)) => {
-            Err("ERR send slowlog-log-slower-than to a router, alone, with its value".into())
-        }
-        (b"set", words) if (2..words).any(|it| command.arg_is(it, JSON_DOCUMENTS)) => {
-            Err("ERR send json-documents to a router, alone, with yes or no".into())
-        }
         (b"set" | b"rewrite", _) => {
-            Err("ERR the configuration is fixed; restart with different options to change it"
+            Err("ERR the configuration is fixed; restart with different options to change it, or \
+                 send CONFIG SET of a cluster setting to a router"
                 .into())
         }
         (b"get" | b"resetstat", words) => {

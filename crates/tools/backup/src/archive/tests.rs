@@ -44,6 +44,7 @@ pub(super) fn source() -> Source {
             standalone_databases: DatabaseSet::EMPTY,
             notify_keyspace_events: String::new(),
             json_documents: false,
+            others: Default::default(),
         },
     }
 }

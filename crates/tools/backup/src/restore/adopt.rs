@@ -1,9 +1,9 @@
 //! Shell. Gives a cluster the settings of a backup, unless its own applications may depend on the
 //! present ones. Every change, and every difference that remains, gets a warning.
 
-use resp::redis::NOTIFY_KEYSPACE_EVENTS;
+use bulk::SourceSettings;
 use ring::DatabaseSet;
-use shard_api::STANDALONE_DATABASES;
+use router_protocol::settings::{Adoption, NOTIFICATIONS, STANDALONE};
 
 use super::Run;
 use crate::error::Error;
@@ -18,10 +18,29 @@ pub(super) enum Occupancy {
 
 impl Run<'_> {
     /// Lets applications that probe with CLUSTER or for JSON find their keys. This must precede the
-    /// first write, because it looks for empty databases.
-    pub(super) async fn adopt_discovery(&self, occupancy: Occupancy) -> Result<(), Error> {
-        let has_json = self.backup.manifest.settings.as_ref().is_some_and(|it| it.json_documents);
-        self.cluster.adopt_documents(has_json, self.progress).await?;
+    /// first write, because it looks for empty databases. Returns what is adopted after the last.
+    pub(super) async fn adopt_before_keys(
+        &self,
+        occupancy: Occupancy,
+    ) -> Result<SourceSettings<'_>, Error> {
+        let databases = &self.options.databases;
+        let vacant = match occupancy {
+            Occupancy::Vacant => DatabaseSet::ALL,
+            // Another application may use an empty database that the user has not named.
+            Occupancy::InUse if databases.is_all() || !self.selects_all_keys() => {
+                DatabaseSet::EMPTY
+            }
+            Occupancy::InUse => self.empty_among(databases.targets()).await?,
+        };
+        let values = self.backup.manifest.settings.clone().unwrap_or_default().into_values();
+        let source = SourceSettings { values, databases, vacant };
+        self.cluster.adopt_settings(&source, Adoption::BeforeKeys, self.progress).await?;
+        self.adopt_standalone(occupancy).await?;
+        Ok(source)
+    }
+
+    /// Unlike other settings, this list is not copied, but derived from the selected keys.
+    async fn adopt_standalone(&self, occupancy: Occupancy) -> Result<(), Error> {
         let mut current = settings::read(self.cluster).await?.standalone_databases;
         let manifest = &self.backup.manifest;
         let mut wanted = manifest.standalone_databases(current, &self.options.databases);
@@ -37,10 +56,10 @@ impl Run<'_> {
             Occupancy::InUse => current,
         };
         if next != current
-            && settings::set(self.cluster, STANDALONE_DATABASES, &next.to_string()).await?
+            && self.cluster.set_setting((&STANDALONE).into(), next.bits().into()).await?
         {
             self.progress.warn(format!(
-                "changed {STANDALONE_DATABASES} from '{current}' to '{next}', so that applications \
+                "changed standalone-databases from '{current}' to '{next}', so that applications \
                  which probe with CLUSTER find their keys; if the backup is of 0.3.0 or earlier \
                  and its cluster had --discovery off, change it back with CONFIG SET"
             ));
@@ -63,29 +82,20 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Turns on keyspace notifications. This follows the last write, which then causes no events.
-    pub(super) async fn adopt_notifications(&self, occupancy: Occupancy) -> Result<(), Error> {
-        let recorded = self.backup.manifest.settings.as_ref().map(|it| &it.notify_keyspace_events);
-        let current = settings::read(self.cluster).await?.notify_keyspace_events;
-        let is_unset = occupancy == Occupancy::Vacant && current.is_empty();
-        let name = NOTIFY_KEYSPACE_EVENTS;
-        match recorded {
-            Some(flags) if !flags.is_empty() && *flags != current => {
-                let is_set = is_unset && settings::set(self.cluster, name, flags).await?;
-                let flags = flags.escape_debug();
-                self.progress.warn(match is_set {
-                    true => format!("set {name} to '{flags}', as in the backup"),
-                    false => format!(
-                        "{name} stays '{current}'; for the keyspace notifications of the backup's \
-                         cluster, run CONFIG SET {name} '{flags}'"
-                    ),
-                });
-            }
-            None if is_unset => self.progress.warn(format!(
+    /// Adopts the settings that must not apply to the restore's own writes.
+    pub(super) async fn adopt_after_keys(&self, source: &SourceSettings<'_>) -> Result<(), Error> {
+        if self.backup.manifest.settings.is_some() {
+            let adopting = self.cluster.adopt_settings(source, Adoption::AfterKeys, self.progress);
+            return Ok(adopting.await?);
+        }
+        if source.vacant == DatabaseSet::ALL
+            && settings::read(self.cluster).await?.notify_keyspace_events.is_empty()
+        {
+            self.progress.warn(format!(
                 "keyspace notifications are off, and this backup does not record whether they \
-                 were on; if applications need them, run CONFIG SET {name} FLAGS"
-            )),
-            Some(_) | None => {}
+                 were on; if applications need them, run CONFIG SET {} FLAGS",
+                NOTIFICATIONS.name
+            ));
         }
         Ok(())
     }

@@ -165,7 +165,7 @@ fn only_the_first_round_counts_lookups_and_reports_misses() {
     shard.call("SET a 1");
     let mut events = shard.executor.open_feed(1).unwrap();
     let broker = &mut shard.executor.data.broker;
-    broker.notified_classes = EventClasses::parse(b"Em").unwrap();
+    broker.set_notified_classes(|_| EventClasses::parse(b"Em").unwrap());
     broker.set_count(1, &Topic::shared(TopicKind::Channel, "__keyevent@0__:keymiss".into()), 1);
     broker.start(1, None);
     events.try_recv().expect("the start of the feed");
