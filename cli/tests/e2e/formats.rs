@@ -146,7 +146,7 @@ fn the_documents_and_limits_of_0_5_0_open_whole_and_can_move() -> anyhow::Result
     })
 }
 
-async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
+pub(crate) async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
     let mut cluster = LocalCluster::prepare(Options::shards(shards))?;
     fs::create_dir(&cluster.data)?;
     let archive = format!("{}/tests/e2e/fixtures/{fixture}.tar.gz", env!("CARGO_MANIFEST_DIR"));

@@ -36,6 +36,7 @@ mod restart;
 mod rollback_window;
 mod scripts;
 mod self_test;
+mod settings;
 mod storm;
 mod tls;
 mod tracking;

@@ -110,3 +110,19 @@ async fn the_points_of_an_outage_survive_a_failed_stop_and_a_kill() {
         cluster.stop();
     }
 }
+
+#[tokio::test]
+async fn a_restore_point_has_the_settings_of_each_database() {
+    let [source, target] = [(); 2].map(|()| Cluster::start("--shards 1 --max-value-bytes 1024"));
+    let mut archiver = Archiver::start(&source);
+    archiver.next("point").await;
+    source.send_commands("CONFIG SET json-documents@3 no\r\nSELECT 3\r\nSET a 1");
+    let point = archiver.next("point").await;
+    archiver.child.kill().await.unwrap();
+    let (saved, id) = (source.dir.path().join("saved"), point["id"].as_str().unwrap());
+    run(&target, &format!("restore {} --id {id} --db 3:4 --scratch-dir scratch", saved.display()));
+    let values = crate::settings::connect(target.local.resp).call("CONFIG GET json-documents@0,4");
+    assert_eq!(values, "[json-documents@0 yes json-documents@4 no]");
+    source.stop();
+    target.stop();
+}

@@ -101,7 +101,11 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
         let was_on = has_documents(&cluster);
         cluster.send_commands(preparation);
         let warnings = warnings(&cluster, &command);
-        assert_eq!(warnings.contains("json-documents stays off"), warns, "{command}: {warnings}");
+        assert_eq!(
+            warnings.contains("json-documents stays as it is"),
+            warns,
+            "{command}: {warnings}"
+        );
         assert_eq!(warnings.contains("set json-documents to"), is_on != was_on, "{warnings}");
         assert_eq!(has_documents(&cluster), is_on, "{command}");
     }

@@ -13,6 +13,7 @@ mod chart_schema;
 mod committed;
 mod components;
 mod dapr;
+mod database_settings;
 mod document_transfer;
 mod documents;
 mod exposure;

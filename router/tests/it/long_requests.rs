@@ -207,6 +207,7 @@ fn the_slow_log_and_the_figures_of_users_blame_the_script_and_not_its_victims() 
 #[test]
 fn the_threshold_of_the_slow_log_ranges_from_everything_to_nothing() {
     let world = World::start(2);
+    world.bypass_proxies();
     let mut client = world.client();
     let mset = format!("MSET {} 1 {} 2", key_in(part(0, 2)), key_in(part(1, 2)));
     for (threshold, n_entries) in [("-1", "0"), ("0", "3")] {

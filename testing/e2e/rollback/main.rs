@@ -3,6 +3,7 @@
 //! `cargo xtask test --only rollback` provides the binaries.
 
 mod confined_users;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -262,3 +262,12 @@ fn a_confined_user_can_log_in_once_the_upgrade_is_finalized() {
     until("the user can log in", || log_in(&cluster) == "OK");
     cluster.client_in("shop", 3).check(&[("GET key", "$1 1"), ("SELECT 0", NO_DATABASE)]);
 }
+
+#[test]
+fn a_confined_user_changes_the_settings_of_no_database() {
+    let cluster = Cluster::with_confined_user(1, "");
+    let mut shop = cluster.client_in("shop", 4);
+    for change in ["json-documents@1 no", "json-documents@4 no", "notify-keyspace-events@1 KEA"] {
+        shop.check(&[(&format!("CONFIG SET {change}"), "-NOPERM")]);
+    }
+}
