@@ -7,7 +7,7 @@ use resp::Command;
 use resp::redis::{CommandResult, Reply};
 use ring::{DatabaseSet, Feature};
 use router_protocol::settings::{LISTING, SLOW_THRESHOLD, STANDALONE, Setting, Target};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::data::client::DeferredReply;
 use crate::data::worker::Worker;
@@ -102,7 +102,7 @@ async fn set(target: Target, value: i64, worker: &Rc<Worker>) -> CommandResult {
     }
     let stored = store(target, value, worker).await;
     // The other routers would otherwise give the old answer until their next view of a shard.
-    tell_routers(Request::Settings(worker.thread.router.settings.record()), worker).await;
+    worker.thread.request(Request::Settings(worker.thread.router.settings.record())).await;
     stored
 }
 
@@ -115,11 +115,6 @@ async fn store(target: Target, value: i64, worker: &Worker) -> CommandResult {
         return Ok(Reply::Ok);
     }
     Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
-}
-
-async fn tell_routers(request: Request, worker: &Worker) {
-    let deadline = Instant::now() + worker.thread.config.peer_timeout();
-    worker.thread.router.peers.request(request, deadline).await;
 }
 
 async fn wait_until_known(worker: &Worker) -> Result<(), &'static str> {

@@ -12,7 +12,7 @@ use router_protocol::settings::legacy::{STANDALONE_KEY, may_have_key, standalone
 use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, SLOW_THRESHOLD, STANDALONE, Target};
 use tokio::time::sleep;
 
-use super::{store, tell_routers};
+use super::store;
 use crate::data::worker::Worker;
 use crate::peers::message::Request;
 
@@ -33,7 +33,7 @@ pub(super) async fn set(
     }
     let text = (target.setting.format)(value);
     if is(&SLOW_THRESHOLD) && value != SLOW_THRESHOLD.off {
-        tell_routers(Request::SetSlowThreshold(value), worker).await;
+        worker.thread.request(Request::SetSlowThreshold(value)).await;
     } else if is(&STANDALONE) {
         let write = Command::new(&["SET", STANDALONE_KEY, &format!("[{text}]")]);
         (worker.call_marker)(write, worker).await?;
