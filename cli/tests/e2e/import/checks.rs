@@ -6,7 +6,7 @@ use e2e::scenario;
 use serde_json::{Value, json};
 
 use super::files::{import, save};
-use super::{bulk_client, import_of, require_failure, run, target};
+use super::{import_of, require_failure, run, target};
 
 #[test]
 fn missing_commands_cause_warnings_but_no_failure() -> Result<()> {
@@ -72,7 +72,8 @@ fn json_stays_on_only_for_a_source_that_answers_the_probe() -> Result<()> {
             };
             let cluster = target().await?;
             import_of(&server).url(&cluster).json().await?;
-            assert_eq!(bulk_client(&cluster).has_documents().await?, expected);
+            let setting = cluster.client().await?.words("CONFIG GET json-documents").await?;
+            assert_eq!(setting == "[json-documents yes]", expected);
         }
         Ok(())
     })
