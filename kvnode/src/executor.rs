@@ -146,7 +146,7 @@ impl Executor {
         mut writer: Writer,
         clock: HybridClock,
         identity: Identity,
-        limits: ExecutorLimits,
+        mut limits: ExecutorLimits,
         metrics: Arc<Metrics>,
     ) -> Self {
         let range_table = RangeTable::waiting("the shard is starting");
@@ -157,7 +157,7 @@ impl Executor {
         let view = watch::Sender::new(PublishedView::new(&view));
         let memory = ShardMemory::default();
         let mut broker = Broker::default();
-        messaging::settings::configure(&mut broker, &stats.settings);
+        messaging::settings::configure(&mut broker, &mut limits, &stats.settings);
         Self {
             data: ShardData {
                 journal: Journal::new(&mut writer),

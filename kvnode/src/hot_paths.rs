@@ -58,6 +58,7 @@ impl BenchShard {
         let shard = Shard { name: "kv-0".into(), incarnation: Incarnation(1) };
         let identity = Identity { cluster: ClusterId(1), shard };
         let limits = ExecutorLimits {
+            documents: None,
             max_value_bytes: 1 << 24,
             max_reply_bytes: 1 << 24,
             max_pending_bytes: 1 << 26,

@@ -22,6 +22,9 @@ fn listing(cluster: &Cluster) -> String {
 fn the_json_commands_exist_only_in_their_databases_however_those_are_selected() {
     let cluster = Cluster::start(OPTIONS);
     let mut client = connect(cluster.local.resp);
+    set(&mut client, &["json-documents@0 no"]);
+    let script = "redis.call('SELECT',1);return(redis.call('JSON.GET','k'))";
+    assert_eq!(client.call(&format!("EVAL {script} 0")), "nil", "the default is on");
     set(&mut client, &["json-documents no", "json-documents@1,2 yes"]);
     assert!(cluster.run("status").contains("json-documents: only in these databases: 1,2"));
     for (selected, other, is_on) in [(1, 0, true), (0, 1, false)] {

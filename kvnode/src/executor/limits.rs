@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use commands::{CommandError, Session};
 use resp::redis::{OwnDatabases, Reply};
+use ring::DatabaseSet;
 
 use crate::Config;
 
@@ -26,6 +27,9 @@ pub(crate) struct ExecutorLimits {
     pub(crate) max_atomic_bytes: usize,
     /// CPU time limit of one command, script or transaction.
     pub(crate) max_transaction_time: Duration,
+    /// The databases that have the JSON commands, if those are neither all nor none. A request's
+    /// header speaks only for its own database, and a script can select another.
+    pub(crate) documents: Option<DatabaseSet>,
 }
 
 impl ExecutorLimits {
@@ -41,6 +45,7 @@ impl ExecutorLimits {
             max_pending_bytes: config.pending_bytes_max,
             max_atomic_bytes: MAX_ATOMIC_BYTES.min(max_working_bytes / 8 * 5).max(one_value_bytes),
             max_transaction_time: config.script_time_max,
+            documents: None,
         }
     }
 
@@ -61,7 +66,7 @@ impl ExecutorLimits {
     pub(crate) const fn per_request(&self, databases: Option<OwnDatabases>) -> runner::Limits {
         runner::Limits {
             databases,
-            documents: ring::DatabaseSet::ALL,
+            documents: DatabaseSet::ALL,
             allows_prefix: true,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
@@ -78,9 +83,13 @@ impl ExecutorLimits {
         session: &Session,
         databases: Option<OwnDatabases>,
     ) -> runner::Limits {
+        let documents = match self.documents {
+            Some(documents) if session.is_router => documents,
+            _ if session.has_documents() => DatabaseSet::ALL,
+            _ => DatabaseSet::EMPTY,
+        };
         runner::Limits {
-            // On a shard, a request stays in the database for which its header speaks.
-            documents: ring::DatabaseSet::from_bits(if session.has_documents() { !0 } else { 0 }),
+            documents,
             max_reply_bytes: self.max_reply_bytes.min(session.max_reply_bytes),
             ..self.per_request(databases)
         }

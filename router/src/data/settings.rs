@@ -6,7 +6,7 @@ use std::rc::Rc;
 use resp::Command;
 use resp::redis::{CommandResult, Reply};
 use ring::{DatabaseSet, Feature};
-use router_protocol::settings::{LISTING, SLOW_THRESHOLD, STANDALONE, Setting, Target};
+use router_protocol::settings::{LISTING, Record, SLOW_THRESHOLD, STANDALONE, Setting, Target};
 use tokio::time::timeout;
 
 use crate::data::client::DeferredReply;
@@ -99,6 +99,12 @@ async fn set(target: Target, value: i64, worker: &Rc<Worker>) -> CommandResult {
     // The change must be ordered after the one in the hidden key.
     if *target.setting == STANDALONE && worker.thread.router.settings.standalone().is_none() {
         legacy::import_standalone(worker).await?;
+    }
+    if target.databases.is_some() {
+        // Shards know no defaults, but need the values of the other databases too.
+        let mut default = Record::default();
+        default.set(target.setting.into(), target.setting.default_in(&document), 0);
+        worker.thread.router.settings.update(|record| record.merge(&default));
     }
     let stored = store(target, value, worker).await;
     // The other routers would otherwise give the old answer until their next view of a shard.

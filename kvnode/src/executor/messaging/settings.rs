@@ -1,12 +1,13 @@
 //! Shell. The shard's copy of the cluster settings (ADR 72).
 
 use resp::redis::EventClasses;
-use router_protocol::settings::NOTIFICATIONS;
+use ring::DatabaseSet;
 use router_protocol::settings::legacy::Envelope;
+use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS};
 use store::{MetaKey, Store, StoreError};
 
 use super::broker::Broker;
-use crate::executor::Executor;
+use crate::executor::{Executor, ExecutorLimits};
 
 /// Where the parts of an [`Envelope`] are stored.
 const KEYS: [MetaKey; 3] = [MetaKey::Settings, MetaKey::Notifications, MetaKey::Documents];
@@ -21,10 +22,18 @@ pub(crate) fn load(store: &Store) -> Envelope {
     }))
 }
 
-/// Has the broker publish the keyspace events that the settings ask for. Returns whether any of
-/// them may be new.
-pub(crate) fn configure(broker: &mut Broker, settings: &Envelope) -> bool {
+/// Puts the settings into effect. Returns whether any of the keyspace events may be new.
+pub(crate) fn configure(
+    broker: &mut Broker,
+    limits: &mut ExecutorLimits,
+    settings: &Envelope,
+) -> bool {
     let record = settings.record();
+    let is_on =
+        |database: &u8| record.get(&DOCUMENTS, *database).is_some_and(|it| it != DOCUMENTS.off);
+    let documents = DatabaseSet::ALL.iter().filter(is_on).collect();
+    limits.documents =
+        Some(documents).filter(|it| ![DatabaseSet::EMPTY, DatabaseSet::ALL].contains(it));
     broker.set_notified_classes(|database| {
         EventClasses(record.get(&NOTIFICATIONS, database).unwrap_or(NOTIFICATIONS.off) as u16)
     })
@@ -50,7 +59,7 @@ impl Executor {
     pub(super) fn adopt_settings(&mut self, feed: u64, sent: &Envelope) {
         let Some(merged) = self.merged_settings(sent) else { return };
         let broker = &mut self.data.broker;
-        let has_new_events = configure(broker, &merged);
+        let has_new_events = configure(broker, &mut self.limits, &merged);
         // A feed that has not started may tell of a change that was made before the shard joined.
         if has_new_events && !broker.is_started(feed) && self.data.has_written {
             broker.drop_backlog();
