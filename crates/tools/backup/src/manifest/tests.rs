@@ -123,3 +123,24 @@ fn the_size_limit_leaves_room_for_the_most_chunks() {
     let chunks = MAX_MANIFEST_BYTES / (serde_json::to_vec(&chunk).unwrap().len() as u64 + 1);
     assert!(chunks > MAX_CHUNKS as u64, "{chunks} chunks");
 }
+
+#[test]
+fn settings_that_release_0_5_0_lacks_are_recorded_only_if_they_are_used() {
+    let recorded = |listed: &str| {
+        let settings = Settings::from(serde_json::from_str::<Values>(listed).unwrap());
+        serde_json::to_string(&settings).unwrap()
+    };
+    assert_eq!(
+        recorded(r#"{"notify-keyspace-events":"xE","slowlog-log-slower-than":"default"}"#),
+        r#"{"standalone_databases":[],"notify_keyspace_events":"xE"}"#
+    );
+    let stored = concat!(
+        r#"{"standalone_databases":[2],"notify_keyspace_events":"","json_documents":true,"#,
+        r#""others":{"json-documents@3":"no","slowlog-log-slower-than":"77"}}"#
+    );
+    let listed = r#"{"json-documents":"yes","json-documents@3":"no",
+        "slowlog-log-slower-than":"77","standalone-databases":"2"}"#;
+    assert_eq!(recorded(listed), stored);
+    let values = serde_json::from_str::<Settings>(stored).unwrap().into_values();
+    assert_eq!([2, 3].map(|database| values.get(&DOCUMENTS, database)), [Some(1), Some(0)]);
+}
