@@ -129,8 +129,8 @@ impl Transactions {
     /// Parses a request for the database of `context`, under this router's limits.
     pub(crate) fn request(&self, context: RequestContext, hash: KeyHash, body: Body) -> Request {
         let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
-        let has_documents = self.thread.router.documents.is_on();
-        let mut request = Request::new(context, hash, body, Limits { has_documents, ..limits });
+        let documents = self.thread.router.settings.documents();
+        let mut request = Request::new(context, hash, body, Limits { documents, ..limits });
         let size_limits = &self.thread.config.options.max_database_bytes;
         if !size_limits.is_empty() {
             let shards = self.thread.router.metrics.statistics();

@@ -234,3 +234,12 @@ fn an_empty_users_file_is_a_problem_that_shows_without_a_login() {
         until("the problem follows the file", || is_reported() == expected);
     }
 }
+
+#[test]
+fn a_confined_user_changes_the_settings_of_no_database() {
+    let cluster = Cluster::with_confined_user(1, "");
+    let mut shop = cluster.client_in("shop", 4);
+    for change in ["json-documents@1 no", "json-documents@4 no", "notify-keyspace-events@1 KEA"] {
+        shop.check(&[(&format!("CONFIG SET {change}"), "-NOPERM")]);
+    }
+}

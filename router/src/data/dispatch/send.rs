@@ -65,7 +65,8 @@ impl<'a> Sender<'a> {
 
     #[inline]
     fn header(&self, entry: &PipelineEntry) -> Header {
-        let has_documents = self.ctx.worker.thread.router.documents.is_on();
+        let has_documents =
+            self.ctx.worker.thread.router.settings.documents().contains(entry.context.database);
         Header { has_documents, ..Header::new(entry.context) }
     }
 
