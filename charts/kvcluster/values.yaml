@@ -51,12 +51,12 @@ autoscaling:
 virtualNodes: null
 placement: null
 
-# "0.3" or "0.4" keeps the formats of that release, so that you can roll back, and "0.5" finalizes an
-# upgrade at once. With null, an upgrade is finalized after seven days of healthy running.
+# "0.5" keeps the formats of release 0.5.0, so that you can roll back, and "0.6" finalizes an upgrade
+# at once. With null, an upgrade is finalized after seven days of healthy running. A cluster below
+# version 0.5 keeps its image until this is "0.5" or later.
 clusterVersion: null
 
-# Enables hash tags on a cluster that was created before ringkv supported them. This cannot be
-# undone.
+# Has no effect. Every cluster that serves clients has hash tags.
 hashTags: null
 
 # Databases whose keys all stay on one shard, such as [2] for a busy queue. A database is added or
@@ -71,7 +71,7 @@ eviction:
   # space that the shard can use.
   maxBytes: null
 
-# Limits that keep one application from crowding out the others. They need cluster version 0.5.
+# Limits that keep one application from crowding out the others.
 limits:
   # Maximum number of connections to each router, for each user who is not an admin.
   maxUserClients: null
@@ -192,8 +192,7 @@ router:
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
   discovery: null
   # Lets users who are confined to databases share pub/sub channels only with those who have the
-  # same databases. Unless this is false, they cannot log in before cluster version 0.5. Defaults to
-  # true.
+  # same databases. Defaults to true.
   privateChannels: null
   # Execution time from which a command enters the slow log, in microseconds. 0 logs every command,
   # and -1 none. Defaults to 10000.

@@ -5,10 +5,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// Maximum length of a condition's message, in characters.
 const MAX_MESSAGE: usize = 1_000;
+/// The same for `UpgradeHeld`, which lists a command for each of several cases.
+const MAX_DECISIONS: usize = 8_000;
 /// The reasons for `Degraded` that need manual intervention. `Blocked` is not among them: an
 /// unschedulable pod may be waiting for an autoscaler.
-const STALLED_REASONS: [&str; 4] =
-    [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW, reason::RESTORE_FAILED];
+const STALLED_REASONS: [&str; 6] = [
+    reason::INVALID_SPEC,
+    reason::DATA_LOST,
+    reason::VOLUMES_CANNOT_GROW,
+    reason::RESTORE_FAILED,
+    reason::OLD_CLUSTER_VERSION,
+    reason::UNREADABLE_SECRET,
+];
 
 /// The status, reason and message of a condition.
 #[derive(Debug)]
@@ -53,7 +61,9 @@ impl ConditionState {
         let status = if self.is_true { "True" } else { "False" };
         let known = before.condition(condition_type).filter(|known| known.status == status);
         let mut message = self.message;
-        if let Some((end, _)) = message.char_indices().nth(MAX_MESSAGE) {
+        let is_held = condition_type == ConditionType::UpgradeHeld;
+        let limit = if is_held { MAX_DECISIONS } else { MAX_MESSAGE };
+        if let Some((end, _)) = message.char_indices().nth(limit) {
             message.truncate(end);
             message.push_str("...");
         }

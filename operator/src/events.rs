@@ -196,8 +196,8 @@ pub(crate) fn between(
                 reason::SERVERS_UNAVAILABLE
                 | reason::ROUTERS_UNAVAILABLE
                 | reason::INVALID_SECRET
-                | reason::TLS_FIELD_MISSING
-                | reason::OUTDATED_PODS
+                | reason::OLD_CLUSTER_VERSION
+                | reason::UNREADABLE_SECRET
                 | reason::SHARED_MACHINE => None,
                 reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
                 reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
@@ -217,9 +217,11 @@ pub(crate) fn between(
             events.push(warning(&new.reason, action, &new.message));
         }
     }
-    for (of, action) in
-        [(ConditionType::StartedEmpty, "Bootstrap"), (ConditionType::SettingsErased, "Upgrade")]
-    {
+    for (of, action) in [
+        (ConditionType::StartedEmpty, "Bootstrap"),
+        (ConditionType::SettingsErased, "Upgrade"),
+        (ConditionType::UpgradeHeld, "Upgrade"),
+    ] {
         if let Some((_, true, new)) = changed(of) {
             events.push(warning(&new.reason, action, &new.message));
         }

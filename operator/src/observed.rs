@@ -21,6 +21,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, Po
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use rebalance::Upgrade;
+use ring::ClusterVersion;
 use shard_api::ShardAddresses;
 use shard_api::health::Findings;
 
@@ -36,6 +37,7 @@ pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, Vol
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
 use crate::quota::Demand;
+use crate::upgrade::hold::{RING_FORMAT, Verdict};
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
 /// Its value is the shard's incarnation (the ID of its volume), or `unused` if the shard never
@@ -81,6 +83,8 @@ pub(crate) struct ObservedState {
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
     pub(crate) rollout: ObservedRollout,
+    /// The outcome of the check before a rollout.
+    pub(crate) verdict: Verdict,
     /// The decision of the rollback window, once there is a ring.
     pub(crate) upgrade: Option<Upgrade>,
     /// The components that have a pod whose API token has been revoked.
@@ -113,6 +117,8 @@ pub(crate) struct ObservedStatefulSet {
     pub(crate) update_revision: Option<String>,
     /// The image in that template.
     pub(crate) image: Option<String>,
+    /// The newest cluster version that the image supports, according to [`RING_FORMAT`].
+    pub(crate) supported_version: Option<ClusterVersion>,
     /// What a quota would charge for a pod from that template.
     pub(crate) demand: Demand,
     /// The node selector, affinity and tolerations of that template.
@@ -132,6 +138,7 @@ pub(crate) struct ObservedStatefulSet {
 pub(crate) struct ObservedPod {
     pub(crate) uid: String,
     pub(crate) revision: String,
+    pub(crate) image: Option<String>,
     pub(crate) demand: Demand,
     pub(crate) is_ready: bool,
     pub(crate) is_terminating: bool,
@@ -199,12 +206,14 @@ impl ObservedStatefulSet {
         let pvc = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
         let template = spec.and_then(|spec| spec.template.spec.as_ref());
         let annotations = spec.and_then(|it| it.template.metadata.as_ref()?.annotations.as_ref());
+        let format = set.annotations().get(RING_FORMAT).and_then(|it| it.parse().ok());
         Self {
             uid: set.uid().unwrap_or_default(),
             resource_version: metadata.resource_version.clone(),
             replicas: spec.and_then(|spec| spec.replicas).unwrap_or(0),
             update_revision: status.and_then(|status| status.update_revision.clone()),
             image: template.and_then(|spec| rollout::image(spec, Component::Storage)),
+            supported_version: format.map(ClusterVersion::from_number),
             demand: template.map(Demand::of).unwrap_or_default(),
             scheduling: template.map(rollout::scheduling).unwrap_or_default(),
             pvc_size: pvc.map(requested_size),
@@ -233,6 +242,7 @@ impl ObservedPod {
         Self {
             uid: pod.uid().unwrap_or_default(),
             revision: pod.labels().get(REVISION_LABEL).cloned().unwrap_or_default(),
+            image: pod.spec.as_ref().and_then(|spec| rollout::image(spec, Component::Storage)),
             demand: pod.spec.as_ref().map(Demand::of).unwrap_or_default(),
             is_ready,
             is_terminating: deletion_timestamp.is_some(),
@@ -395,6 +405,16 @@ impl ObservedState {
         self.pods.values().any(|pod| {
             !pod.is_ready && !pod.is_started && (pod.is_running || pod.failure.is_none())
         })
+    }
+
+    /// Whether all running storage pods and routers have the image of the StatefulSet. An admission
+    /// webhook may rewrite their images, so the same revision counts as well.
+    pub(crate) fn has_one_image(&self) -> bool {
+        let Some(set) = &self.stateful_set else { return false };
+        let is_current = |pod: &ObservedPod| {
+            pod.image == set.image || set.update_revision.as_ref() == Some(&pod.revision)
+        };
+        self.images.len() == 1 && self.pods.values().all(is_current)
     }
 
     /// The names of the terminating storage pods.

@@ -67,7 +67,6 @@ impl PvcMetadata {
 
 #[cfg(test)]
 mod tests {
-    use ring::ClusterVersion;
     use serde_json::from_value;
 
     use super::*;
@@ -93,14 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn pvcs_change_at_once_and_their_template_after_the_rollback_window() {
+    fn pvcs_and_their_template_follow_the_spec() {
         let mut case = stable_cluster(1);
-        case.cluster.stored_version = Some(ClusterVersion::V0_3);
         case.cluster.spec.storage.labels.insert("team".to_owned(), "shop".to_owned());
-        assert_eq!(case.steps(), ["update the metadata of PVC data-demo-0"]);
+        assert_eq!(
+            case.steps(),
+            ["update the metadata of PVC data-demo-0", "recreate the StatefulSet"]
+        );
         let desired = PvcMetadata::desired(&case.cluster.spec.storage);
         case.pvc("demo-0").metadata = desired.clone();
-        case.cluster.stored_version = Some(ClusterVersion::V0_4);
         assert_eq!(case.steps(), ["recreate the StatefulSet"]);
         case.observed.stateful_set.as_mut().unwrap().pvc_metadata = desired;
         assert_eq!(case.steps(), [""; 0]);

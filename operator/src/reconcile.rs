@@ -6,6 +6,7 @@ pub(crate) mod context;
 mod credentials;
 mod decide;
 mod hibernate;
+mod hold;
 mod jobs;
 mod observe;
 mod report;
@@ -28,6 +29,7 @@ use self::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
 use crate::hibernation;
 use crate::kubernetes::watches::Cluster;
+use crate::upgrade::hold::Verdict;
 
 /// The delay before the next reconcile if the observed state turned out to be outdated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -84,7 +86,10 @@ impl Reconcile<'_> {
         let mut objects = Box::pin(self.observe_objects()).await?;
         let mut obstacle = None;
         if objects.cluster.is_hibernated() {
-            let jobs = self.context.watched.jobs(&objects.cluster.namespace, &objects.cluster.name);
+            let mut jobs =
+                self.context.watched.jobs(&objects.cluster.namespace, &objects.cluster.name);
+            // A restore starts again after a migration, so there is no point in waiting for it.
+            jobs.restore.take_if(|_| objects.observed.verdict == Verdict::Stopping);
             obstacle = hibernation::obstacle(&objects.observed, &jobs);
             if obstacle.is_none() {
                 return Ok(Box::pin(self.hibernate(objects)).await);

@@ -37,14 +37,10 @@ use self::record::{Record, Rollout};
 pub(crate) use self::rollout::Lag;
 use self::rollout::Progress;
 pub(crate) use self::summary::{Summary, with_security};
-pub(crate) use self::supplied::supplied_names;
+pub(crate) use self::supplied::{check_text, supplied_names};
 use crate::condition::ConditionState;
 use crate::observed::Peer;
 use crate::validate::ValidCluster;
-
-const TLS_FIELD_MISSING: &str = "spec.tls has disappeared, probably because an older CRD was \
-    installed; TLS stays required, but certificates are not renewed until you install the current \
-    CRD and add spec.tls again";
 
 /// The keys and values of a Secret.
 pub(crate) type Data = BTreeMap<String, Vec<u8>>;
@@ -85,14 +81,6 @@ impl Kind {
     }
 }
 
-/// A pod's response to `GET /tls`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
-    Reports(Reports),
-    /// Its release has no such route.
-    Unsupported,
-}
-
 /// Everything that a decision depends on.
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
@@ -103,8 +91,9 @@ pub(crate) struct Input<'a> {
     /// The Secrets that the spec names and that exist, by name.
     pub(crate) supplied: &'a BTreeMap<String, Data>,
     pub(crate) peers: &'a [Peer],
-    /// By pod UID. All were given after the TLS Secrets were last written.
-    pub(crate) answers: &'a BTreeMap<String, Answer>,
+    /// The responses to `GET /tls`, by pod UID. All were given after the TLS Secrets were last
+    /// written.
+    pub(crate) answers: &'a BTreeMap<String, Reports>,
     /// Whether the cluster has no StatefulSet yet, and so no process to stay compatible with.
     pub(crate) is_new: bool,
     /// The internal mode in the status, which outlives the Secrets.
@@ -116,10 +105,7 @@ pub(crate) struct Input<'a> {
 impl Input<'_> {
     /// The highest internal mode that the status or a pod reports.
     fn mode_in_use(&self) -> Mode {
-        let reported = self.answers.values().filter_map(|answer| match answer {
-            Answer::Reports(reports) => Some(reports.internal.as_ref()?.mode),
-            Answer::Unsupported => None,
-        });
+        let reported = self.answers.values().filter_map(|it| Some(it.internal.as_ref()?.mode));
         reported.fold(self.last_mode, Mode::max)
     }
 }
@@ -169,12 +155,7 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
     let was_confirmed = !needs_repair && Progress::of(input, &record).waiting.is_empty();
     let (steps, problems, warning) = Default::default();
     let mut next = Transition { input, record, was_confirmed, steps, problems, warning };
-    let is_pruned = next.is_spec_pruned();
-    if is_pruned {
-        next.warning = Some(ConditionState::no(reason::TLS_FIELD_MISSING, TLS_FIELD_MISSING));
-    } else {
-        next.advance()?;
-    }
+    next.advance()?;
     let Transition { mut record, steps, problems, warning, .. } = next;
 
     let mut started = (!steps.is_empty()).then(|| steps.join("; "));
@@ -206,8 +187,7 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
     };
     let problem = problem.map(|message| ConditionState::no(reason::INVALID_SECRET, message));
     let condition = problem.or_else(|| progress.condition(&record)).or(warning);
-    let mut summary = Summary::new(input, &record, condition, users_condition);
-    summary.status.take_if(|_| is_pruned);
+    let summary = Summary::new(input, &record, condition, users_condition);
     let settings = Settings::new(&record.internal, Scope::Internal).ok();
     Ok(Decision { secrets, settings, blocker, started, progress, summary })
 }
@@ -224,15 +204,6 @@ impl<'a> Transition<'a> {
         }
         self.advance_internal()?;
         self.advance_clients()
-    }
-
-    /// Whether `spec.tls` has disappeared together with `status.tls`, as it does when an older CRD
-    /// is installed. That must not switch TLS off. The status stays absent until the spec is back.
-    fn is_spec_pruned(&self) -> bool {
-        self.spec().is_none()
-            && self.input.last_mode == Mode::Off
-            && self.record.clients.mode == Mode::Require
-            && !self.record.clients.certificate.is_empty()
     }
 
     fn spec(&self) -> Option<&'a crd::Tls> {

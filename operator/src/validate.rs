@@ -11,7 +11,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
 use ring::{ClusterVersion, DatabaseSet, MAX_MEMBERS, MAX_VIRTUAL_NODES};
 
-use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
 
 /// The same limit as in the CRD. Pods and Services are named after the cluster.
@@ -38,11 +37,16 @@ pub(crate) struct ValidCluster {
     pub(crate) pinned_version: Option<ClusterVersion>,
     /// The version of the ring document in the status.
     pub(crate) stored_version: Option<ClusterVersion>,
+    /// The newest cluster version that the image supports. A new image is taken to be of this
+    /// release until its pods tell otherwise. `None` stands for an unknown earlier release.
+    pub(crate) supported_version: Option<ClusterVersion>,
+    /// Whether the resource has `spec.image`.
+    pub(crate) is_image_specified: bool,
     /// Whether [`SKIP_NODE_CHECK`] is set.
     pub(crate) skips_node_check: bool,
     /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
     pub(crate) is_scale_in_forced: bool,
-    /// The spec, with `image` always set.
+    /// The spec, with `image` always set. While an upgrade is held, that is the present image.
     pub(crate) spec: KvClusterSpec,
 }
 
@@ -79,6 +83,11 @@ impl ValidCluster {
         Duration::from_secs(self.spec.replace_after_seconds.unsigned_abs().into())
     }
 
+    /// Whether the image is of an earlier release, which reads Secrets that this one rejects.
+    pub(crate) fn runs_earlier_release(&self) -> bool {
+        self.supported_version < Some(ClusterVersion::NEWEST)
+    }
+
     /// `spec.hibernated`.
     pub(crate) fn is_hibernated(&self) -> bool {
         self.spec.hibernated == Some(true)
@@ -94,16 +103,6 @@ impl ValidCluster {
         self.spec.router.autoscaled == Some(true)
     }
 
-    /// The metadata for the PVC template. There is none while a rollback to 0.3.0 is possible,
-    /// because that operator could not update a StatefulSet whose immutable template has any.
-    pub(crate) fn pvc_template_metadata(&self) -> PvcMetadata {
-        let version = self.stored_version.or(self.pinned_version);
-        if version.is_some_and(|version| version < ClusterVersion::V0_4) {
-            return PvcMetadata::default();
-        }
-        PvcMetadata::desired(&self.spec.storage)
-    }
-
     /// `spec.colocatedDatabases`.
     pub(crate) fn colocated(&self) -> Option<DatabaseSet> {
         let numbers = self.spec.colocated_databases.as_ref()?;
@@ -111,7 +110,7 @@ impl ValidCluster {
     }
 
     /// Keeps the current replication factor if `spec.copies` is not set. The field disappears if
-    /// a Helm upgrade omits it or an older CRD prunes it, and that must not delete replicas.
+    /// a Helm upgrade omits it, and that must not delete replicas.
     ///
     /// # Errors
     /// There are too few pods to keep the replicas. The message says what to change.
@@ -174,6 +173,8 @@ pub(crate) fn validate(
         replication_factor: if spec.copies == Some(3) { 3 } else { 1 },
         pinned_version: spec.cluster_version.as_deref().map(cluster_version).transpose()?,
         stored_version: document.map(|document| document.version()),
+        supported_version: Some(ClusterVersion::NEWEST),
+        is_image_specified: cluster.spec.image.is_some(),
         skips_node_check: cluster
             .annotations()
             .get(SKIP_NODE_CHECK)

@@ -4,6 +4,7 @@ mod class;
 mod growth;
 
 pub(crate) use self::growth::GrowthTimer;
+use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::{bytes, from_bytes};
 use crate::view::View;
 
@@ -20,7 +21,7 @@ impl View<'_> {
         if self.pending_class().is_some_and(|class| set.pvc_class.as_ref() != Some(class)) {
             return self.observed.is_changing_class;
         }
-        if set.pvc_metadata != self.cluster.pvc_template_metadata() {
+        if set.pvc_metadata != PvcMetadata::desired(&self.cluster.spec.storage) {
             return true;
         }
         let Some(size) = set.pvc_size.as_deref().and_then(bytes) else { return false };

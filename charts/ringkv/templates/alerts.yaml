@@ -97,6 +97,21 @@ spec:
             summary: {{ $cluster }} is degraded
             description: >-
               It serves clients, but needs attention. The Degraded condition says why.
+        {{- $target := `{{ reReplaceAll "(.*)/(.*)" "$2 --namespace $1" $labels.kvcluster }}` }}
+        - alert: RingkvUpgradeHeld
+          expr: ringkv_operator_upgrade_held{{ $of }} == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvupgradeheld
+            summary: The upgrade of {{ $cluster }} waits for your decision
+            description: >-
+              To stay on the present image, set spec.image to it. To migrate a cluster version below 0.5
+              for good: kubectl patch kvcluster {{ $target }} --type merge
+              --patch '{"spec":{"clusterVersion":"0.5"}}'. To print the cause, and the command for each choice:
+              kubectl get kvcluster {{ $target }}
+              --output jsonpath='{.status.conditions[?(@.type=="UpgradeHeld")].message}'
         # Also fires while the operator is down, or the cluster is paused.
         - alert: RingkvCriticalProblem
           expr: >-

@@ -96,7 +96,7 @@ fn is_notable(condition: &Value) -> bool {
     match text(&condition["type"]) {
         // These repeat other conditions, or the progress below.
         "Ready" | "Reconciling" | "Stalled" | "Rebalancing" => false,
-        "Degraded" | "Progressing" | "SettingsErased" => {
+        "Degraded" | "Progressing" | "SettingsErased" | "UpgradeHeld" => {
             condition["status"] != "False" || condition["reason"] == crd::condition_reasons::PAUSED
         }
         _ => condition["status"] != "True",

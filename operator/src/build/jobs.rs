@@ -322,7 +322,7 @@ fn template(
             "volumes": non_empty(volumes.collect::<Value>()),
         },
     });
-    // Even a null would change the hash of an earlier release's restore Job, and so restart it.
+    // Even a null would change the hash of release 0.5.0's restore Job, and so restart it.
     if let Some(name) = job.priority_class_name.as_ref().or(shared) {
         template["spec"]["priorityClassName"] = json!(name);
     }

@@ -83,8 +83,8 @@ pub(super) fn arguments<const N: usize, const M: usize>(
     iter::once(subcommand.to_owned()).chain(all).collect()
 }
 
-/// Builds variables for the options that are not null. Older images ignore them, but would reject
-/// flags. A name must be unique, so the user's `env` takes precedence.
+/// Builds variables for the options that are not null. The earlier image of a held cluster ignores
+/// them, but would reject flags. A name must be unique, so the user's `env` takes precedence.
 pub(super) fn variables(settings: &PodSettings, options: &[(&str, Value)]) -> Vec<Value> {
     options
         .iter()

@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use super::pod::{self, HTTP, METRICS, PEER, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
 use crate::observed::{ObservedState, RESTARTED_AT};
+use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::from_bytes;
+use crate::upgrade::hold::RING_FORMAT;
 use crate::validate::ValidCluster;
 
 const DATA_DIRECTORY: &str = "/data";
@@ -25,6 +27,8 @@ pub(super) fn build(cluster: &ValidCluster, observed: &ObservedState, pods: i32)
     // The desired pod count is derived from the observed one. Applying it to a newer StatefulSet
     // could bring back pods that were removed.
     metadata.resource_version = found.and_then(|set| set.resource_version.clone());
+    let format = cluster.supported_version.map(|version| version.number().to_string());
+    metadata.annotations = format.map(|format| [(RING_FORMAT.to_owned(), format)].into());
     let node = &cluster.spec.node;
     let mut template = pod::template(cluster, Component::Storage, &node.pod, container(cluster));
     // Without this annotation, the pods that a recreated StatefulSet adopts would be outdated.
@@ -123,9 +127,8 @@ fn pvc_template(cluster: &ValidCluster, observed: &ObservedState) -> Value {
     let size = found.and_then(|set| set.pvc_size.clone()).unwrap_or_else(|| {
         from_bytes(cluster.storage_bytes.max(observed.largest_volume(&cluster.shards())))
     });
-    let extra =
-        found.map_or_else(|| cluster.pvc_template_metadata(), |set| set.pvc_metadata.clone());
-    let mut metadata = extra.to_json();
+    let desired = PvcMetadata::desired(&cluster.spec.storage);
+    let mut metadata = found.map_or(&desired, |set| &set.pvc_metadata).to_json();
     metadata["name"] = json!(DATA_VOLUME);
     metadata["labels"][CLUSTER_LABEL] = json!(cluster.name);
     metadata["labels"][CLUSTER_ID_LABEL] = json!(cluster.id.to_string());

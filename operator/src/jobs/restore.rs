@@ -73,6 +73,7 @@ impl View<'_> {
         let is_colocating = self.cluster.colocated().is_some_and(|it| it != colocated)
             && self.ring.colocation_refusals.is_empty();
         let is_serving = self.is_bootstrapped()
+            && !self.observed.verdict.delays_restore()
             && !is_colocating
             && document.closed_databases.is_empty()
             && self.observed.routers_available > 0

@@ -25,7 +25,6 @@ use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
-use tokio::sync::Notify;
 
 use crate::observed::{
     ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod, ObservedPvc,
@@ -50,7 +49,7 @@ pub(crate) struct Watched {
     jobs: Store<Job>,
     cron_jobs: Store<CronJob>,
     kinds: MetadataLookups,
-    /// Completes when all stores are filled, except optional ones whose list has failed.
+    /// Completes when all stores are filled.
     /// [`Store::wait_until_ready`] wakes only the last task that polled it, so each store has one
     /// waiter, which all reconciles share.
     pub(crate) synced: Shared<BoxFuture<'static, ()>>,
@@ -77,9 +76,8 @@ impl Watched {
             pvcs: watches.watch(),
             secrets: watches.watch(),
             services: watches.watch(),
-            // An operator that was upgraded without its RBAC rules still manages everything else.
-            jobs: watches.watch_optional(),
-            cron_jobs: watches.watch_optional(),
+            jobs: watches.watch(),
+            cron_jobs: watches.watch(),
             kinds: watches.kinds,
             synced: future::join_all(watches.waiters).map(drop).boxed().shared(),
         };
@@ -174,8 +172,6 @@ impl Watched {
         let cron_jobs = of_cluster(&self.cron_jobs, namespace, cluster);
         let now = Timestamp::now().as_second();
         ObservedJobs {
-            is_listed: self.jobs.wait_until_ready().now_or_never().is_some()
-                && self.cron_jobs.wait_until_ready().now_or_never().is_some(),
             routers,
             cron_job: cron_jobs
                 .iter()
@@ -245,19 +241,7 @@ impl<K> Watchable for K where
 }
 
 impl WatchBuilder<'_> {
-    /// Watches a kind without which no cluster can be reconciled.
     fn watch<K: Watchable>(&mut self) -> Store<K> {
-        self.start(false)
-    }
-
-    /// Watches a kind that reconciles do not wait for if its list fails. The list is retried.
-    fn watch_optional<K: Watchable>(&mut self) -> Store<K> {
-        self.start(true)
-    }
-
-    fn start<K: Watchable>(&mut self, is_optional: bool) -> Store<K> {
-        let failure = Arc::new(Notify::new());
-        let failed = Arc::clone(&failure);
         let (store, writer) = reflector::store();
         let config = watcher::Config::default().labels(CLUSTER_LABEL);
         let stream = watcher(api::<K>(self.client, self.namespace), config)
@@ -265,7 +249,6 @@ impl WatchBuilder<'_> {
             .modify(|object| object.managed_fields_mut().clear())
             .reflect(writer)
             .touched_objects()
-            .inspect_err(move |_| failure.notify_one())
             .filter_map(|object| future::ready(cluster_of(object)));
         self.triggers.push(stream.boxed());
         let (cached, synced) = (store.clone(), store.clone());
@@ -273,12 +256,7 @@ impl WatchBuilder<'_> {
             Some(cached.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
         };
         self.kinds.insert(K::kind(&()).into_owned(), Box::new(metadata));
-        let waiter = async move {
-            tokio::select! {
-                _ = synced.wait_until_ready() => {}
-                () = failed.notified(), if is_optional => {}
-            }
-        };
+        let waiter = async move { synced.wait_until_ready().await.unwrap_or_default() };
         self.waiters.push(waiter.boxed());
         store
     }
@@ -310,21 +288,5 @@ mod tests {
         tokio::spawn(triggers.count());
         let woken = tokio::time::timeout(Duration::from_secs(60), future::try_join_all(waiting));
         assert_eq!(woken.await.unwrap().unwrap().len(), 10);
-    }
-
-    #[tokio::test]
-    async fn reconciles_do_not_need_the_permission_to_list_jobs() {
-        for is_allowed in [true, false] {
-            let client = crate::tests::client(move |_, path, _| {
-                if path.starts_with("/apis/batch/") && !is_allowed {
-                    return crate::tests::error_response(403);
-                }
-                (200, json!({ "metadata": { "resourceVersion": "1" }, "items": [] }))
-            });
-            let (watched, triggers) = Watched::new(&client, None);
-            tokio::spawn(triggers.count());
-            tokio::time::timeout(Duration::from_secs(60), watched.synced.clone()).await.unwrap();
-            assert_eq!(watched.jobs("shop", "demo").is_listed, is_allowed);
-        }
     }
 }

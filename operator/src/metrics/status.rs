@@ -8,9 +8,10 @@ use prometheus_client::registry::Registry;
 
 use super::replication::{Labels, labels};
 
-const GAUGES: [(&str, &str); 7] = [
+const GAUGES: [(&str, &str); 8] = [
     ("available", "Whether the condition Available is true"),
     ("degraded", "Whether the condition Degraded is true"),
+    ("upgrade_held", "Whether the condition UpgradeHeld is true"),
     ("shards_wanted", "Desired number of shards"),
     ("shards_ready", "Shards that are serving their ranges"),
     ("scaling", "Whether data is moving, or the ring does not have the desired shards"),
@@ -39,6 +40,7 @@ impl StatusMetrics {
         let values = [
             is_true(ConditionType::Available).into(),
             is_true(ConditionType::Degraded).into(),
+            is_true(ConditionType::UpgradeHeld).into(),
             n_desired.into(),
             status.ready_replicas.into(),
             (rebalance.is_some() || i32::try_from(n_members) != Ok(n_desired)).into(),

@@ -31,8 +31,6 @@ const RECOVERY_SECONDS: i64 = 600;
 /// The Jobs of one cluster, and what they depend on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ObservedJobs {
-    /// Whether Jobs and CronJobs have been listed. Older RBAC rules do not allow that.
-    pub(crate) is_listed: bool,
     /// The cluster IP of the Service that has the routers' HTTP port.
     pub(crate) routers: Option<IpAddr>,
     pub(crate) cron_job: Option<ObservedCronJob>,

@@ -32,6 +32,8 @@ pub(crate) struct ObservedRollout {
 pub(crate) struct ObservedDeployment {
     pub(crate) resource_version: Option<String>,
     pub(crate) replicas: i32,
+    /// The image in its template.
+    pub(crate) image: Option<String>,
     /// Whether its template has been rolled out, however many pods it has at the moment.
     pub(crate) is_updated: bool,
     is_paused: bool,
@@ -39,7 +41,9 @@ pub(crate) struct ObservedDeployment {
 
 impl ObservedDeployment {
     fn of(deployment: &Deployment) -> Self {
+        let template = deployment.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
         Self {
+            image: template.and_then(|spec| image(spec, Component::Router)),
             resource_version: deployment.resource_version(),
             replicas: deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0),
             is_updated: is_updated(deployment),

@@ -44,10 +44,6 @@ fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
-    // Routers of another release may not understand a ring that is migrating to hash tags.
-    if view.cluster.spec.hash_tags && plan.outdated_pods == 0 {
-        coordinator.add_hash_tags();
-    }
     coordinator.set_colocated(view.desired_colocation(jobs));
 }
 
@@ -167,7 +163,7 @@ impl Reconcile<'_> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use std::sync::{Arc, Mutex};
 
     use kube::runtime::events::Recorder;
@@ -181,7 +177,7 @@ pub(super) mod tests {
     use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};
 
-    pub(in crate::reconcile) fn context(client: kube::Client) -> Context {
+    fn context(client: kube::Client) -> Context {
         let (image, namespaces, identity, own_namespace) = Default::default();
         let http_address = ([127, 0, 0, 1], 0).into();
         Context {

@@ -11,7 +11,9 @@ use super::{BLOCKED_INTERVAL, Reconcile};
 use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
-use crate::security::connections::{MAX_CONNECTION_SECRETS, desired, is_adoptable, is_original};
+use crate::security::connections::{
+    MAX_CONNECTION_SECRETS, are_logins_known, desired, is_adoptable, is_original,
+};
 use crate::validate::ValidCluster;
 
 impl Reconcile<'_> {
@@ -36,6 +38,9 @@ impl Reconcile<'_> {
         let memory = &self.memory.security;
         let generated = memory.credentials.as_ref().and_then(|it| it.password.as_ref());
         let password = generated.or(memory.supplied_password.as_ref());
+        if !are_logins_known(cluster, password, &memory.for_clients) {
+            return Ok(());
+        }
         let mut manifests = desired(cluster, password, &memory.for_clients);
         let mut error = (manifests.len() > MAX_CONNECTION_SECRETS).then(|| {
             let why = format!("only the first {MAX_CONNECTION_SECRETS} users get a Secret");

@@ -17,7 +17,7 @@ use crate::kubernetes::watches::api;
 use crate::observed::Peer;
 use crate::security::generated::{Credentials, Sources};
 use crate::security::secret_store::FoundSecrets;
-use crate::security::{Kind, Secrets, credentials, prober};
+use crate::security::{Kind, Secrets, check_text, credentials, prober};
 use crate::validate::ValidCluster;
 
 impl Reconcile<'_> {
@@ -148,6 +148,11 @@ impl Reconcile<'_> {
         let error = match Secret::decode(password) {
             Ok(password) => {
                 memory.supplied_password = Some(password);
+                return Ok(());
+            }
+            // The routers of an earlier release read other encodings too.
+            Err(_) if cluster.runs_earlier_release() && check_text(password).is_err() => {
+                memory.supplied_password = None;
                 return Ok(());
             }
             Err(error) => error,

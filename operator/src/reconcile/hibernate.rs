@@ -47,8 +47,10 @@ impl Reconcile<'_> {
         let routers = peers.iter().filter(|peer| peer.component == Component::Router);
         let n_running = observed.pods.len() + routers.count();
         let retry = needs_retry.then_some(RETRY_DELAY);
+        let before = self.stored_status();
+        let status = stopped_status(view, n_running, &before, &now());
         Report {
-            status: stopped_status(view, n_running, &self.stored_status(), &now()),
+            status: observed.verdict.report(status, &cluster, &before, &now()),
             leader_change_causes: BTreeMap::new(),
             last_rebalance: None,
             requeue: retry.or((scheduled.is_err() || !observed.nodes_with_volumes().is_empty())

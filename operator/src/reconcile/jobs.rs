@@ -29,9 +29,6 @@ use crate::security::credentials;
 use crate::validate::{check_backup, check_job};
 use crate::view::View;
 
-const NOT_LISTED: &str = "the operator cannot list Jobs and CronJobs; upgrade its RBAC rules to \
-    those of the ringkv chart";
-
 impl Reconcile<'_> {
     /// Acts on the Jobs, and adds the restore to the report.
     pub(super) async fn run_jobs(
@@ -135,31 +132,21 @@ impl Reconcile<'_> {
         result
     }
 
-    /// Older RBAC rules forbid deleting the archiver, which must not hold up the CronJob.
+    /// Maintains the CronJob and the archiver.
     pub(super) async fn schedule_backups(
         &mut self,
         view: View<'_>,
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
-        let name = view.cluster.names().archiver();
-        let deleted = match view.unwanted_archiver(jobs) {
-            Some(uid) => self.delete::<Deployment>(&view.cluster.namespace, &name, uid).await,
-            None => Ok(()),
-        };
-        self.apply_backup_spec(view, jobs).await.and(deleted)
-    }
-
-    async fn apply_backup_spec(
-        &mut self,
-        view: View<'_>,
-        jobs: &ObservedJobs,
-    ) -> Result<(), ReconcileError> {
+        if let Some(uid) = view.unwanted_archiver(jobs) {
+            let name = view.cluster.names().archiver();
+            self.delete::<Deployment>(&view.cluster.namespace, &name, uid).await?;
+        }
         let cluster = &Box::new(view.with_proven_image());
         if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
         }
         let Some(backup) = &cluster.spec.backup else { return Ok(()) };
-        require_listed(jobs)?;
         check_backup(backup).map_err(ReconcileError::InvalidSpec)?;
         if let Some(routers) = jobs.routers.filter(|_| view.may_back_up()) {
             // A resumed CronJob makes up for its last run at once, so the pods must be back.
@@ -201,7 +188,6 @@ impl Reconcile<'_> {
         let Some(restore) = cluster.spec.restore.as_ref().filter(|_| view.is_restoring()) else {
             return Ok(());
         };
-        require_listed(jobs)?;
         check_job("restore", &restore.job).map_err(ReconcileError::InvalidSpec)?;
         credentials::require_for_job(&self.context.client, cluster, "restore", &restore.job)
             .await?;
@@ -244,10 +230,6 @@ impl Reconcile<'_> {
     }
 }
 
-fn require_listed(jobs: &ObservedJobs) -> Result<(), ReconcileError> {
-    jobs.is_listed.then_some(()).ok_or_else(|| ReconcileError::Failed(NOT_LISTED.to_owned()))
-}
-
 /// Fails if the Job's pod is refused. `section` is the Job's part of the spec.
 fn require_pod(section: &str, job: &ObservedJob) -> Result<(), ReconcileError> {
     let Some(refusal) = &job.refusal else { return Ok(()) };
@@ -256,45 +238,4 @@ fn require_pod(section: &str, job: &ObservedJob) -> Result<(), ReconcileError> {
          its resources",
         job.name
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::{Arc, Mutex};
-
-    use super::*;
-    use crate::observed::ObservedArchiver;
-    use crate::reconcile::act::tests::context;
-    use crate::reconcile::context::ClusterMemory;
-    use crate::tests::{Case, client, error_response, stable_cluster};
-
-    #[tokio::test]
-    async fn the_cron_job_is_applied_even_if_the_archiver_cannot_be_deleted() {
-        let mut case = stable_cluster(1);
-        let backup = json!({ "location": "/", "volumeClaim": "a", "schedule": "@daily" });
-        case.cluster.spec.backup = serde_json::from_value(backup).unwrap();
-        let Case { cluster, observed, document, ring } = &case;
-        let view = View { cluster, observed, document: document.as_ref(), ring };
-        let routers = Some([10, 96, 0, 7].into());
-        let archiver = Some(ObservedArchiver { uid: "1".to_owned(), routers, trouble: None });
-        let jobs = ObservedJobs { is_listed: true, routers, archiver, ..ObservedJobs::default() };
-
-        let applied = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&applied);
-        let context = context(client(move |method, _, sent| match method {
-            "GET" => error_response(404),
-            "PATCH" => {
-                log.lock().unwrap().push(sent["kind"].clone());
-                (200, sent)
-            }
-            _ => (403, json!({ "status": "Failure", "code": 403, "reason": "Forbidden" })),
-        }));
-        let resource = crate::validate::tests::cluster("demo", &json!({}));
-        let object = serde_json::from_value(json!(resource)).unwrap();
-        let mut memory = ClusterMemory::default();
-        let mut reconcile = Reconcile { context: &context, object: &object, memory: &mut memory };
-        let error = reconcile.schedule_backups(view, &jobs).await.unwrap_err();
-        assert!(error.to_string().contains("delete Deployment"), "{error}");
-        assert_eq!(*applied.lock().unwrap(), [json!("CronJob")]);
-    }
 }

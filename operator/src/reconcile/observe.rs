@@ -9,7 +9,7 @@ use crd::{AcceptedLoss, BALANCE, KvCluster};
 use handoff::{ClusterId, Shard};
 use kube::ResourceExt as _;
 use rebalance::{ChangeError, Coordinator};
-use ring::{ClusterVersion, RingDocument};
+use ring::RingDocument;
 use shard_api::Secret;
 
 use super::context::{ClusterMemory, Context, name_of};
@@ -30,7 +30,7 @@ pub(super) struct Objects<'a> {
     pub(super) resource: &'a KvCluster,
     pub(super) cluster: ValidCluster,
     pub(super) observed: ObservedState,
-    token: Secret,
+    pub(super) token: Secret,
     /// Why the Secrets that pods mount may be unusable.
     pub(super) blocker: Option<ReconcileError>,
 }
@@ -52,24 +52,17 @@ impl Observation {
 }
 
 impl<'a> Reconcile<'a> {
-    /// Observes the Kubernetes objects, and maintains the Secrets.
+    /// Observes the Kubernetes objects, maintains the Secrets, and decides on the image.
     pub(super) async fn observe_objects(&mut self) -> Result<Objects<'a>, ReconcileError> {
         let resource = self.active_resource();
         Box::pin(self.record_settings()).await?;
         let resource = resource?;
         let (id, mut observed) = self.observe_kubernetes(resource).await?;
-        let mut cluster = self.validate(resource, id, &observed)?;
-        // Finalizing cannot be undone, so it waits until someone has noticed that the pin is gone.
-        if self.memory.erased_settings.iter().any(|erased| erased.contains_key("clusterVersion")) {
-            cluster.pinned_version = cluster.stored_version.max(Some(ClusterVersion::BASELINE));
-        }
+        let cluster = self.validate(resource, id, &observed)?;
         // An autoscaler adds and removes routers all day, which is no rollout.
         observed.are_routers_current |= cluster.are_routers_autoscaled()
             && observed.rollout.routers.as_ref().is_some_and(|routers| routers.is_updated);
-
-        // The Secrets are written this early because no pod can be contacted without them.
-        let (token, blocker) = self.maintain_secrets(resource, &cluster).await?;
-        Ok(Objects { resource, cluster, observed, token, blocker })
+        Box::pin(self.check_rollout(resource, cluster, observed)).await
     }
 
     /// Records the spec, also while it is paused or invalid, since a rollback may well follow then.
@@ -102,7 +95,7 @@ impl<'a> Reconcile<'a> {
 
     /// Returns the token, and the first failure. That failure ends the reconcile only if there are
     /// no pods to observe or no way to contact them, so that it does not hide an outage.
-    async fn maintain_secrets(
+    pub(super) async fn maintain_secrets(
         &mut self,
         resource: &KvCluster,
         cluster: &ValidCluster,

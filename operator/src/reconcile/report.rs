@@ -66,6 +66,8 @@ impl Reconcile<'_> {
         let replicas = &hosting.replicas;
         let status = replicas.status(*view, plan, is_workload_stale, self.stored_status(), &now());
         let status = with_transition(status, obstacle, &self.stored_status(), &now());
+        let status =
+            view.observed.verdict.report(status, view.cluster, &self.stored_status(), &now());
         let has_deadline = status.autoscaler_resume_time.is_some()
             || status.selector.as_deref() == Some("")
             || has_routine_deadline(&status)

@@ -47,7 +47,8 @@ impl Reconcile<'_> {
         cluster: &ValidCluster,
     ) -> Result<(), ReconcileError> {
         let secrets = api(&self.context.client, Some(&cluster.namespace));
-        let supplied = secret_store::supplied(cluster, &secrets).await?;
+        let names = supplied_names(&cluster.spec).into_iter().cloned().collect();
+        let supplied = secret_store::read_all(&secrets, names).await?;
         let cached = self.cached_snapshot(cluster);
         self.memory.security.prober.collect(&cached.peers);
 

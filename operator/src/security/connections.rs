@@ -22,6 +22,18 @@ const DEFAULT_USER: &str = "default";
 /// Every character that RFC 3986 does not list as unreserved.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// Whether this release can read the password and the users that the routers have. If only theirs
+/// can, the Secrets must stay as they are.
+pub(crate) fn are_logins_known(
+    cluster: &ValidCluster,
+    password: Option<&Secret>,
+    secrets: &Secrets,
+) -> bool {
+    let file = secrets.get(&Kind::Users).and_then(|data| data.get(USERS));
+    cluster.spec.auth.is_none()
+        || password.is_some() && file.is_none_or(|bytes| Users::parse(bytes).is_ok())
+}
+
 /// Builds the Secrets, starting with that of the default user. `password` is the cluster's, and
 /// `secrets` has the users and the CAs that the routers were given.
 pub(crate) fn desired(

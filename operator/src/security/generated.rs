@@ -38,9 +38,12 @@ impl Sources<'_> {
     /// Returns the credentials, and an event for each one that its own Secret did not have.
     pub(crate) fn recover(&self, generate: impl Fn() -> Secret) -> (Credentials, Vec<Event>) {
         let mut events = Vec::new();
+        // The pods of an earlier release also use a value that is not text, so it must stay.
+        let is_raw_valid = self.cluster.runs_earlier_release();
         let read = |kind| {
             let data = self.stored.get(&kind)?;
-            Some((tokens_in(data)?, rotation_in(data)))
+            let raw = || raw_tokens(data.get(TOKEN).filter(|_| is_raw_valid)?);
+            Some((tokens_in(data).or_else(raw)?, rotation_in(data)))
         };
         let (tokens, rotation) = read(Kind::Token).unwrap_or_else(|| {
             let remembered = self.remembered.map(|it| (it.tokens.clone(), it.rotation.clone()));
@@ -48,7 +51,11 @@ impl Sources<'_> {
             events.extend(self.event(Kind::Token, TOKEN, saved.is_some()));
             saved.unwrap_or_else(|| (generate().into(), Rotation::default()))
         });
-        let read = |kind| password_in(self.stored.get(&kind)?);
+        let read = |kind| {
+            let data = self.stored.get(&kind)?;
+            let raw = || Secret::new(data.get(PASSWORD).filter(|_| is_raw_valid)?).ok();
+            password_in(data).or_else(raw)
+        };
         let auth = self.cluster.spec.auth.as_ref();
         let password = auth.is_some_and(|it| it.existing_secret.is_none()).then(|| {
             read(Kind::Password).unwrap_or_else(|| {
@@ -114,6 +121,12 @@ impl Credentials {
 
 fn tokens_in(data: &Data) -> Option<Tokens> {
     Tokens::decode(data.get(TOKEN)?).ok()
+}
+
+/// One token on each line, in any encoding.
+fn raw_tokens(bytes: &[u8]) -> Option<Tokens> {
+    let mut lines = bytes.trim_ascii().splitn(2, |byte| *byte == b'\n').map(Secret::new);
+    Some(Tokens { primary: lines.next()?.ok()?, secondary: lines.next().transpose().ok()? })
 }
 
 fn rotation_in(data: &Data) -> Rotation {

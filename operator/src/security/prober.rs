@@ -17,10 +17,11 @@ use net::http::HttpClient;
 use serde_json::json;
 use shard_api::{ClientError, ShardClient, Token, TokenRole, Tokens};
 use shell::clock::since_boot;
+use tls::Reports;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{Answer, Lag};
+use super::Lag;
 use crate::error::api::is_conflict_or_gone;
 use crate::kubernetes::watches::Cluster;
 use crate::observed::{Activity, Peer};
@@ -38,10 +39,10 @@ const MAX_ANSWER_BYTES: usize = 16 << 10;
 #[derive(Default)]
 pub(crate) struct Prober {
     /// The latest answer of each pod, by UID.
-    pub(crate) answers: BTreeMap<String, Answer>,
+    pub(crate) answers: BTreeMap<String, Reports>,
     /// The UIDs of the pods that are being asked.
     asked: BTreeSet<String>,
-    questions: JoinSet<(String, Option<Answer>)>,
+    questions: JoinSet<(String, Option<Reports>)>,
 }
 
 impl Prober {
@@ -82,15 +83,12 @@ impl Prober {
 }
 
 /// Asks in plaintext, which works whatever certificates the pod has.
-async fn question(address: SocketAddr) -> Option<Answer> {
+async fn question(address: SocketAddr) -> Option<Reports> {
     let client = HttpClient::new(MAX_WAIT).with_max_response_bytes(MAX_ANSWER_BYTES);
     let url = format!("http://{address}/tls");
     let response = client.send(Method::GET, &url, Vec::new().into(), MAX_WAIT).await.ok()?;
-    if response.status().is_client_error() {
-        return Some(Answer::Unsupported);
-    }
     let body = response.status().is_success().then(|| response.body())?;
-    serde_json::from_slice(body).ok().map(Answer::Reports)
+    serde_json::from_slice(body).ok()
 }
 
 /// Returns the pods that do not confirm that they have loaded `tokens`. This takes up to
@@ -115,7 +113,6 @@ pub(crate) async fn check_tokens<'a>(
                 Ok(role) if role == expected => return None,
                 Ok(_) => Lag::Stale,
                 Err(ClientError::Refused(it)) if it.status == 401 => Lag::Stale,
-                Err(ClientError::Refused(it)) if it.status == 404 => Lag::Unsupported,
                 Err(_) => Lag::Silent,
             },
         };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tls::{CA_FILE, Files, Mode, Scope, Settings};
 
 use super::authority::{Ca, encode, parse};
-use super::{Data, Input, Kind, Secrets};
+use super::{Data, Input, Kind, Secrets, check_text};
 
 /// The key of the [`State`]. The other keys are file names with the prefix of their scope.
 const STATE: &str = "state.json";
@@ -137,7 +137,15 @@ fn entries(prefix: &str, files: &Files) -> impl Iterator<Item = (String, Vec<u8>
 
 /// Returns the files under this prefix, if a process could load them.
 fn read(data: Option<&Data>, prefix: &str, scope: Scope) -> Option<Files> {
-    let files = Files::from_entries(|name| data?.get(&format!("{prefix}{name}")).cloned()).ok()?;
+    let entry = |name: &str| {
+        let mut bytes = data?.get(&format!("{prefix}{name}"))?.clone();
+        // Release 0.5.0 stored a supplied file in any encoding, and read only its ASCII characters.
+        if check_text(&bytes).is_err() {
+            bytes.retain(|byte| matches!(byte, 1..=127));
+        }
+        Some(bytes)
+    };
+    let files = Files::from_entries(entry).ok()?;
     Settings::new(&files, scope).ok()?;
     Some(if files.mode == Mode::Off { Files::off() } else { files })
 }

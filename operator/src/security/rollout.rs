@@ -2,10 +2,10 @@
 
 use crd::condition_reasons as reason;
 use crd::names::Component;
-use tls::Mode;
+use tls::{Mode, Reports};
 
 use super::record::Record;
-use super::{Answer, Input, Kind};
+use super::{Input, Kind};
 use crate::condition::ConditionState;
 use crate::observed::{Activity, Peer};
 
@@ -24,8 +24,6 @@ pub(crate) enum Lag {
     Silent,
     /// It cannot be asked, and may have mounted other files.
     Opaque,
-    /// Its release or its template does not support TLS.
-    Unsupported,
 }
 
 /// How far the pods have come in loading the record.
@@ -56,8 +54,6 @@ impl Progress {
                 Lag::Stale => true,
                 Lag::Silent => rollout.is_some() && may_run,
                 Lag::Opaque => is_recent && may_run,
-                // It only ever speaks plaintext, so it cannot be an obstacle to switching TLS off.
-                Lag::Unsupported => input.cluster.spec.tls.is_some(),
             };
             progress.waiting.extend(is_waited_for.then(|| (peer.clone(), lag)));
             progress.to_ask.extend(matches!(lag, Lag::Stale | Lag::Silent).then(|| peer.clone()));
@@ -86,20 +82,12 @@ impl Progress {
 
     /// The condition `Tls`, unless every pod has confirmed the record.
     pub(super) fn condition(&self, record: &Record) -> Option<ConditionState> {
-        let outdated = self.waiting.iter().filter(|(_, lag)| *lag == Lag::Unsupported);
-        if let Some(pods) = list(outdated.map(|(peer, _)| peer.name.clone())) {
-            let message = format!(
-                "these pods do not support TLS: {pods}; wait for the rolling update if one is in \
-                 progress, or else update or remove spec.image"
-            );
-            return Some(ConditionState::no(reason::OUTDATED_PODS, message));
-        }
         let pods = list(self.waiting.iter().map(|(Peer { name, component, .. }, lag)| {
             match (lag, component) {
                 (Lag::Silent, _) => format!("{name} (no answer yet)"),
                 (Lag::Opaque, Component::Backup | Component::Restore) => format!("{name} (Job)"),
                 (Lag::Opaque, _) => format!("{name} (starting)"),
-                (Lag::Stale | Lag::Unsupported, _) => name.clone(),
+                (Lag::Stale, _) => name.clone(),
             }
         }));
         let message = match (record.state.rollout.as_ref().map(|it| &it.step), pods) {
@@ -113,22 +101,20 @@ impl Progress {
 }
 
 /// `digests` are those of the internal files, and of the files for clients.
-fn lag(peer: &Peer, answer: Option<&Answer>, digests: &[String; 2]) -> Option<Lag> {
+fn lag(peer: &Peer, answer: Option<&Reports>, digests: &[String; 2]) -> Option<Lag> {
     let reports = match (peer.activity, answer) {
         (Activity::Failing, _) => return None,
         // It retries until it has loaded the files, so it need not delay every step.
         (Activity::Opaque, _) if peer.component == Component::Archiver => return None,
         (Activity::Opaque, _) => return Some(Lag::Opaque),
         (Activity::Serving(_), None) => return Some(Lag::Silent),
-        (Activity::Serving(_), Some(Answer::Unsupported)) => return Some(Lag::Unsupported),
-        (Activity::Serving(_), Some(Answer::Reports(reports))) => reports,
+        (Activity::Serving(_), Some(reports)) => reports,
     };
     let n_scopes = if peer.component == Component::Router { 2 } else { 1 };
     let mut scopes = [&reports.internal, &reports.clients].into_iter().zip(digests).take(n_scopes);
-    scopes.find_map(|(report, digest)| match report {
-        None => Some(Lag::Unsupported),
-        Some(report) => (report.digest != *digest).then_some(Lag::Stale),
-    })
+    let is_loaded =
+        scopes.all(|(report, digest)| report.as_ref().is_some_and(|it| it.digest == *digest));
+    (!is_loaded).then_some(Lag::Stale)
 }
 
 /// Joins the names of pods, up to a limit.

@@ -85,8 +85,6 @@ impl Rotation {
         let waiting = lagging.iter().filter_map(|(peer, lag)| {
             let why = match lag {
                 Lag::Stale => "has other tokens",
-                // It would not even start with a file of two tokens.
-                Lag::Unsupported => "runs an older release; update or remove spec.image",
                 // On a lost node, a pod stays terminating for good.
                 Lag::Silent if peer.deadline.is_none_or(|it| now <= it) => "no answer yet",
                 Lag::Opaque if self.is_recent(now) => "starting",

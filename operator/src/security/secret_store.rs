@@ -1,6 +1,6 @@
 //! Shell. Reads and writes the Secrets whose contents [`crate::security`] decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crd::names::CLUSTER_LABEL;
 use k8s_openapi::ByteString;
@@ -10,7 +10,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::runtime::reflector::{ObjectRef, Store};
 use serde_json::{Value, json};
 
-use super::{Data, Kind, Secrets, supplied_names};
+use super::{Data, Kind, Secrets};
 use crate::build::managed_secret;
 use crate::error::ReconcileError;
 use crate::kubernetes::owner;
@@ -110,14 +110,14 @@ impl<'a> FoundSecrets<'a> {
     }
 }
 
-/// Reads the Secrets that the spec names. They have no label, and so are not cached.
-pub(crate) async fn supplied(
-    cluster: &ValidCluster,
+/// Reads those of these Secrets that exist. A user's Secrets have no label, and so are not cached.
+pub(crate) async fn read_all(
     api: &Api<Secret>,
+    names: BTreeSet<String>,
 ) -> Result<BTreeMap<String, Data>, ReconcileError> {
     let mut all = BTreeMap::new();
-    for name in supplied_names(&cluster.spec) {
-        all.extend(read(api, name).await?.map(|secret| (name.clone(), data(&secret))));
+    for name in names {
+        all.extend(read(api, &name).await?.map(|secret| (name, data(&secret))));
     }
     Ok(all)
 }

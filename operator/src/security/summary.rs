@@ -61,12 +61,9 @@ impl Summary {
     }
 
     /// Describes a setting that will not be in force until a user intervenes.
-    fn fault(&self, is_progressing: bool) -> Option<ConditionState> {
-        let fault = self.tls.iter().chain(&self.users).find(|it| match it.reason {
-            reason::INVALID_SECRET | reason::TLS_FIELD_MISSING => true,
-            reason::OUTDATED_PODS => !is_progressing,
-            _ => false,
-        })?;
+    fn fault(&self) -> Option<ConditionState> {
+        let fault =
+            self.tls.iter().chain(&self.users).find(|it| it.reason == reason::INVALID_SECRET)?;
         Some(ConditionState::yes(fault.reason, &fault.message))
     }
 
@@ -83,7 +80,7 @@ impl Summary {
             let state = ConditionState::no(reason::INVALID_SECRET, why);
             state.set(ConditionType::Available, status, before, now);
         }
-        if let Some(fault) = self.fault(is_progressing).filter(|_| !is_degraded) {
+        if let Some(fault) = self.fault().filter(|_| !is_degraded) {
             fault.set(ConditionType::Degraded, status, before, now);
         }
         let rollout = self.tls.as_ref().filter(|it| it.reason == reason::PROGRESSING);

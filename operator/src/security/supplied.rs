@@ -20,6 +20,14 @@ pub(crate) fn supplied_names(spec: &KvClusterSpec) -> BTreeSet<&String> {
     tls.chain(spec.auth.iter().map(|auth| &auth.users_secret)).flatten().collect()
 }
 
+/// Checks that a file has an encoding that this release reads. The error is a message for the user.
+pub(crate) fn check_text(bytes: &[u8]) -> Result<(), String> {
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let is_utf8 = str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0'));
+    let why = "it is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8 text";
+    (is_utf8 || is_utf16).then_some(()).ok_or_else(|| why.to_owned())
+}
+
 /// A Secret that a field of the spec names. The errors of its methods are messages for the user.
 pub(super) struct Supplied<'a> {
     field: &'static str,

@@ -79,21 +79,6 @@ fn a_running_cluster_switches_one_mode_at_a_time() {
 }
 
 #[test]
-fn a_spec_that_an_older_crd_has_pruned_does_not_switch_tls_off() {
-    let mut world = secured();
-    let spec = std::mem::replace(&mut world.spec, json!({}));
-    world.last_mode = Mode::Off;
-    for _ in 0..2 {
-        assert!(world.settle().is_empty());
-        world.assert_condition("TlsFieldMissing");
-    }
-    assert_eq!(modes(&world), [Mode::Require; 2]);
-    world.spec = spec;
-    assert!(world.settle().is_empty());
-    world.assert_condition("Required");
-}
-
-#[test]
 fn renewal_does_not_wait_for_a_blocked_step() {
     let mut world = secured();
     world.request(REPLACE_INTERNAL_CA, "1");
@@ -222,6 +207,22 @@ fn a_supplied_secret_with_a_new_ca_takes_three_steps() {
 }
 
 #[test]
+fn a_certificate_that_was_stored_in_another_encoding_stays_in_use() {
+    let mut world = World::new(json!({ "tls": { "internal": { "secretName": "mine" } } }));
+    let ca = Ca::generate("company", START).unwrap();
+    world.supplied.insert("mine".to_owned(), certificate_secret(&ca, INTERNAL_NAME, 90, START));
+    world.start();
+    let before = world.files(Kind::Internal);
+    for (_, key) in world.stored.values_mut().flatten().filter(|(name, _)| name.ends_with(KEY_FILE))
+    {
+        *key = key.iter().flat_map(|byte| [*byte, 0]).collect();
+    }
+    world.supplied.clear();
+    world.settle();
+    assert_eq!((world.files(Kind::Internal), world.decide().blocker), (before, None));
+}
+
+#[test]
 fn a_broken_secret_never_reaches_a_pod() {
     let ca = Ca::generate("company", START - 100 * DAY).unwrap();
     let clients = json!({ "secretName": "mine", "dnsNames": [INTERNAL_NAME] });
@@ -291,28 +292,6 @@ fn a_pod_that_cannot_answer_blocks_only_while_it_may_run_with_old_files() {
             modes(&world)[0] == Mode::Accept
         });
         assert_eq!(is_blocked, expected, "{component:?} {activity:?}");
-    }
-}
-
-#[test]
-fn an_older_release_is_named_and_does_not_prevent_switching_off() {
-    let mut world = World::running(json!({}));
-    for (spec, mode, condition) in [
-        (
-            allowing_plaintext(),
-            Mode::Accept,
-            "OutdatedPods: these pods do not support TLS: demo-1;",
-        ),
-        (json!({}), Mode::Off, ""),
-    ] {
-        world.spec = spec;
-        for _ in 0..3 {
-            world.settle_without(1);
-            world.answers.insert("demo-1".to_owned(), Answer::Unsupported);
-        }
-        assert_eq!(modes(&world), [mode; 2]);
-        assert!(world.condition().starts_with(condition), "{}", world.condition());
-        assert_eq!(world.condition().is_empty(), condition.is_empty());
     }
 }
 

@@ -1,8 +1,6 @@
-//! Pure. The routers' copy of the users, which only ever receives a file that they can parse,
-//! even after a rollback.
+//! Pure. The routers' copy of the users, which only ever receives a file that they can parse.
 
 use crd::condition_reasons as reason;
-use ring::{ClusterVersion, Feature};
 use shard_api::Users;
 
 use super::supplied::Supplied;
@@ -28,12 +26,8 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
     };
     let Some(name) = &auth.users_secret else { return (copy(NO_USERS), None) };
     let secret = Supplied::new(input, "auth.usersSecret", name);
-    // An earlier release may have copied a line that is invalid now. It must not lock out the rest.
-    let last = stored.and_then(|it| it.get(USERS)).map(|it| Users::without_invalid_lines(it));
-    let last = last.as_deref();
-    let version = input.cluster.stored_version.unwrap_or_else(|| assumed_version(input, last));
     let checked = secret.value(USERS).and_then(|bytes| {
-        check(bytes, version).map(|()| bytes).map_err(|error| secret.invalid(error))
+        Users::parse(bytes).map(|_| bytes).map_err(|error| secret.invalid(error))
     });
     match checked {
         Ok(bytes) => {
@@ -41,27 +35,16 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
             (copy(bytes), Some(ConditionState::yes(reason::USERS_ACCEPTED, message)))
         }
         Err(why) => {
-            let last = last.filter(|it| check(it, version).is_ok());
-            let bytes = last.or((!input.is_new).then_some(NO_USERS));
+            // An earlier release may have copied a file that is invalid now. Its routers keep that
+            // file. In those of this release, an invalid line must not lock out the other users.
+            let last = stored.and_then(|it| it.get(USERS)).and_then(|bytes| {
+                if input.cluster.runs_earlier_release() {
+                    return Some(bytes.clone());
+                }
+                Some(Users::without_invalid_lines(bytes)).filter(|it| Users::parse(it).is_ok())
+            });
+            let bytes = last.as_deref().or((!input.is_new).then_some(NO_USERS));
             (bytes.and_then(copy), Some(ConditionState::no(reason::INVALID_SECRET, why)))
         }
     }
-}
-
-/// The version to check against while the status has no ring. That is normal in a new cluster. But
-/// a running one may have lost its status, so a copy that the previous release can read stays so.
-fn assumed_version(input: Input<'_>, last: Option<&[u8]>) -> ClusterVersion {
-    if !input.is_new && last.is_none_or(|it| check(it, ClusterVersion::BASELINE).is_ok()) {
-        return ClusterVersion::BASELINE;
-    }
-    input.cluster.pinned_version.unwrap_or(ClusterVersion::NEWEST)
-}
-
-/// Checks that every release that can run a cluster of this version accepts the file. The error is
-/// a message for the user.
-fn check(bytes: &[u8], version: ClusterVersion) -> Result<(), String> {
-    let users = Users::parse(bytes).map_err(|error| error.to_string())?;
-    let Some(line) = users.first_confined_line() else { return Ok(()) };
-    let allowed = version.require(Feature::ConfinedRoles);
-    allowed.map_err(|why| format!("line {line}: roles that name databases are {why}"))
 }

@@ -1,6 +1,7 @@
 //! Pure. The parts of the status that describe a rollout, and why pods are not created or updated.
 
 use rebalance::UpgradeInput;
+use ring::ClusterVersion;
 
 use super::joined;
 use crate::view::View;
@@ -8,12 +9,18 @@ use crate::view::View;
 impl<'a> View<'a> {
     /// What the rollback window needs to know, once there is a ring.
     pub(crate) fn upgrade_input(&self) -> Option<UpgradeInput<'a>> {
+        let document = self.document?;
+        // Below the baseline, only a pin is consent, and the routers of this release are not ready.
+        let old = Some(document.version()).filter(|version| *version < ClusterVersion::BASELINE);
         Some(UpgradeInput {
-            document: self.document?,
+            document,
             shards: self.ring.shard_versions,
-            pinned: self.cluster.pinned_version,
+            pinned: self.cluster.pinned_version.or(old),
             release: self.cluster.spec.image.as_deref()?,
-            is_rolled_out: self.is_rolled_out(),
+            is_rolled_out: match old {
+                Some(_) => self.observed.has_one_image(),
+                None => self.is_rolled_out(),
+            },
             is_healthy: self.available().is_true && self.observed.replication.is_in_sync(),
         })
     }

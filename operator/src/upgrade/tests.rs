@@ -11,13 +11,13 @@ use crate::tests::{Case, at, replicated_cluster};
 
 const WEEK: i64 = 7 * 86_400;
 
-/// A cluster of version 0.3 that has just been rolled out.
+/// A cluster of version 0.5 that has just been rolled out.
 fn upgraded() -> Case {
     let mut case = replicated_cluster(3);
     case.observed.images.extend(case.cluster.spec.image.clone());
-    case.document.as_mut().unwrap().format = ClusterVersion::V0_3.number();
+    case.document.as_mut().unwrap().format = ClusterVersion::V0_5.number();
     case.ring.shard_versions =
-        Some(ShardVersions { recorded: ClusterVersion::V0_3, supported: ClusterVersion::V0_5 });
+        Some(ShardVersions { recorded: ClusterVersion::V0_5, supported: ClusterVersion::V0_6 });
     case
 }
 
@@ -42,11 +42,11 @@ fn only_a_healthy_cluster_on_the_same_image_is_finalized() {
         reconcile(&mut case, &after(WEEK));
         let upgrade = case.observed.upgrade.unwrap();
         assert!(upgrade.max_version(&WindowRecord::default()) <= ClusterVersion::BASELINE);
-        upgrade.max_version(&upgrade.record) == ClusterVersion::V0_5
+        upgrade.max_version(&upgrade.record) == ClusterVersion::V0_6
     };
     assert!(finalizes(|_| ()));
     assert!(!finalizes(|case| case.cluster.spec.image = Some("earlier".to_owned())));
-    assert!(!finalizes(|case| case.cluster.pinned_version = Some(ClusterVersion::V0_3)));
+    assert!(!finalizes(|case| case.cluster.pinned_version = Some(ClusterVersion::V0_5)));
     assert!(!finalizes(|case| case.observed.routers_available = 0));
     assert!(!finalizes(|case| case.observed.are_routers_current = false));
     assert!(!finalizes(|case| case.set_replicas_on("demo-1", SyncState::Unreachable)));

@@ -26,7 +26,7 @@ const JOBS_TOPIC: &str = "backedup-or-restored-is-false";
 const SECURITY_TOPIC: &str = "tls-or-users-is-false";
 
 /// The reasons that are normal, or that describe a fault that the router sees for itself.
-const IGNORED_REASONS: [&str; 8] = [
+const IGNORED_REASONS: [&str; 7] = [
     reason::DISK_FULL,
     reason::DATA_LOST,
     reason::SERVERS_UNAVAILABLE,
@@ -34,7 +34,6 @@ const IGNORED_REASONS: [&str; 8] = [
     reason::COPIES_MISSING,
     reason::DATA_UNREADABLE,
     reason::NO_BACKUP_YET,
-    reason::OUTDATED_PODS,
 ];
 
 impl Resource<'_> {
@@ -65,8 +64,7 @@ impl Resource<'_> {
         ] {
             let Some(condition) = self.condition(of, is_true) else { continue };
             // `Tls` and `Users` have the same message, and get a more specific summary.
-            let repeated = [reason::INVALID_SECRET, reason::TLS_FIELD_MISSING];
-            if of == ConditionType::Degraded && repeated.contains(&&*condition.reason) {
+            if of == ConditionType::Degraded && condition.reason == reason::INVALID_SECRET {
                 continue;
             }
             // One cause can show in several conditions.

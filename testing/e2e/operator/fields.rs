@@ -68,7 +68,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),
         ("pvcRetentionPolicy.whenReplaced", json!("Retain"), json!("Delete")),
         ("image", json!("ringkv:b"), json!("ringkv:a")),
-        ("clusterVersion", json!("0.3"), null()),
+        ("clusterVersion", json!("0.5"), null()),
         ("imagePullPolicy", json!("IfNotPresent"), null()),
         ("imagePullSecrets", json!([{ "name": "registry" }]), null()),
         ("rebalance.maxBytesPerSecond", json!(1_000_000), null()),

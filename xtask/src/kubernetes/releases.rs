@@ -6,31 +6,40 @@ use std::process::Command;
 use cluster::Image;
 
 use super::images::USER;
-use crate::releases::{BASELINE, Commit, PREVIOUS};
+use crate::releases::{Commit, OLDER, PREVIOUS};
 
 pub(super) const RELEASES: [Release; 4] = [
     Release {
         name: "first",
         commit: Commit { hash: "dfd6aa0", variable: "RINGKV_FIRST_BIN" },
-        scenario: "replication::maintenance::the_first_release_is_upgraded_and_replicated",
+        scenarios: &["replication::maintenance::the_first_release_is_upgraded_and_replicated"],
         needs_long: true,
     },
     Release {
         name: "second",
         commit: Commit { hash: "6987668", variable: "RINGKV_SECOND_BIN" },
-        scenario: "replication::maintenance::the_second_release_is_upgraded_with_three_replicas",
+        scenarios: &[
+            "replication::maintenance::the_second_release_is_upgraded_with_three_replicas",
+        ],
         needs_long: true,
     },
     Release {
-        name: "baseline",
-        commit: BASELINE,
-        scenario: "replication::rollback::a_pinned_cluster_returns_to_the_baseline_release",
+        name: "older",
+        commit: OLDER,
+        scenarios: &[
+            "replication::held::older_pods_all_stop_before_the_migration",
+            "replication::held::retained_volumes_of_an_old_version_wait_for_consent",
+        ],
         needs_long: false,
     },
     Release {
         name: "previous",
         commit: PREVIOUS,
-        scenario: "replication::rollback::the_previous_release_is_upgraded_and_rolled_back",
+        scenarios: &[
+            "replication::rollback::the_previous_release_is_upgraded_and_rolled_back",
+            "replication::held::an_old_pin_is_held_until_its_owner_consents",
+            "replication::held::a_users_file_that_has_become_invalid_stays_in_force",
+        ],
         needs_long: false,
     },
 ];
@@ -40,8 +49,8 @@ pub(super) struct Release {
     /// The image tag. Also part of the names of the release's environment variables.
     pub(super) name: &'static str,
     commit: Commit,
-    /// The test that upgrades from this release, as a path within the `scenarios` module.
-    pub(super) scenario: &'static str,
+    /// The tests that upgrade from this release, as paths within the `scenarios` module.
+    pub(super) scenarios: &'static [&'static str],
     /// Whether only a run with `--long` upgrades from it.
     pub(super) needs_long: bool,
 }

@@ -52,9 +52,9 @@ impl Scenarios {
 
     /// The releases that the selected scenarios upgrade from.
     pub(super) fn releases(&self) -> impl Iterator<Item = Release> {
-        RELEASES
-            .into_iter()
-            .filter(|it| (self.long || !it.needs_long) && self.contains(it.scenario))
+        RELEASES.into_iter().filter(|it| {
+            (self.long || !it.needs_long) && it.scenarios.iter().any(|test| self.contains(test))
+        })
     }
 
     pub(super) fn is_only_readme(&self) -> bool {
@@ -78,7 +78,7 @@ impl Scenarios {
 
     /// Builds the test program, and fails if a filter matches no scenario.
     pub(super) fn build(&self, options: Options) -> anyhow::Result<()> {
-        let mut names = Vec::from(RELEASES.map(|release| release.scenario));
+        let mut names = RELEASES.map(|release| release.scenarios).concat();
         names.push(PROMETHEUS_SCENARIO);
         names.extend(self.filters.iter().map(String::as_str));
         filters::require_matches(options.build.tests(options, &SUITE), &names)
@@ -91,7 +91,7 @@ impl Scenarios {
         tests.args(["--", "--nocapture", threads]).args(&self.filters);
         if !self.long && self.filters.is_empty() {
             for release in RELEASES.iter().filter(|release| release.needs_long) {
-                tests.args(["--skip", release.scenario]);
+                tests.args(release.scenarios.iter().flat_map(|test| ["--skip", test]));
             }
         }
         tests.env("RINGKV_LONG", if self.long { "1" } else { "0" });
@@ -113,11 +113,11 @@ mod tests {
             let scenarios = Scenarios { filters, long, program: None }.or_main(options);
             scenarios.releases().map(|release| release.name).collect::<Vec<_>>()
         };
-        assert_eq!(needed("", false, Options::full()), ["baseline", "previous"]);
+        assert_eq!(needed("", false, Options::full()), ["older", "previous"]);
         assert_eq!(needed("drain upgraded", false, Options::default()), ["previous"]);
         assert_eq!(
             needed("replication::", true, Options::full()),
-            ["first", "second", "baseline", "previous"]
+            ["first", "second", "older", "previous"]
         );
         assert!(needed("", false, Options::default()).is_empty());
     }

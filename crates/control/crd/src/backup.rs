@@ -15,8 +15,8 @@ use crate::{rules, schemas};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// When to back up, in cron format, such as `0 3 * * *`. From cluster version 0.5 on, it may be
-    /// omitted if `continuous` is set. Ordinary backups then run only on request.
+    /// When to back up, in cron format, such as `0 3 * * *`. It may be omitted if `continuous` is
+    /// set. Ordinary backups then run only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     #[x_kube(validation = rules::SCHEDULE)]

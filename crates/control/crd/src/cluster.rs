@@ -43,11 +43,6 @@ use crate::{rules, schemas};
     validation = rules::at(".spec.tls", rules::TLS_ADDED),
     validation = rules::at(".spec.tls", rules::TLS_REMOVED),
     validation = rules::at(".spec.tls.clients.clientCaSecret", rules::CLIENT_CA_REMOVED),
-    validation = rules::at(".spec.clusterVersion", rules::RESTRICTIONS_NEED_FINALIZATION),
-    validation = rules::at(".spec.backup.schedule", rules::PINNED_NEEDS_SCHEDULE),
-    validation = rules::at(".spec.backup.schedule", rules::UNFINALIZED_NEEDS_SCHEDULE),
-    validation = rules::at(".spec.clusterVersion", rules::PINNED_FORBIDS_ISOLATION),
-    validation = rules::at(".spec.clusterVersion", rules::UNFINALIZED_FORBIDS_ISOLATION),
     validation = rules::at(".spec.storage.class", rules::CLASS_NEEDS_REPLICATION),
     validation = rules::at(".spec.rebalance.auto", rules::BALANCING_NEEDS_PLACEMENT),
     validation = rules::at(".spec.replicas", rules::REPLICATION_NEEDS_PODS),
@@ -125,8 +120,7 @@ pub struct KvClusterSpec {
     #[serde(default)]
     #[x_kube(validation = rules::PLACEMENT_IMMUTABLE)]
     pub placement: Placement,
-    /// Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
-    /// always have hash tags. This cannot be undone.
+    /// Has no effect. Every cluster that serves clients has hash tags.
     #[serde(default)]
     pub hash_tags: bool,
     /// Numbers of the databases whose keys all stay on one shard, which speeds up commands and
@@ -141,8 +135,8 @@ pub struct KvClusterSpec {
     /// pods. If unset, no key is evicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Eviction>,
-    /// Limits that keep one application from crowding out the others. They need cluster version
-    /// 0.5. A change restarts the routers.
+    /// Limits that keep one application from crowding out the others. A change restarts the
+    /// routers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
     /// Whether writes are acknowledged after their fsync (Always) or before it (EverySec).
@@ -164,10 +158,10 @@ pub struct KvClusterSpec {
     #[schemars(length(max = 512))]
     #[x_kube(validation = rules::IMAGE)]
     pub image: Option<String>,
-    /// Pins the cluster version, which decides the stored formats. With "0.3" or "0.4", you can
-    /// roll back to release 0.3.0 or 0.4.0; "0.5" finalizes an upgrade once it is rolled out. If
-    /// unset, an upgrade is finalized after seven days of healthy running. The version never
-    /// decreases.
+    /// Pins the cluster version, which decides the stored formats. With "0.5", you can roll back to
+    /// release 0.5.0; "0.6" finalizes an upgrade once it is rolled out. If unset, an upgrade is
+    /// finalized after seven days of healthy running. A cluster below version 0.5 keeps its image
+    /// until this is "0.5" or later. The version never decreases.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = rules::CLUSTER_VERSION)]

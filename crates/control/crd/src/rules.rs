@@ -149,67 +149,11 @@ pub(crate) const PLACEMENT_IMMUTABLE: Rule = (
      or create a new KvCluster and copy the data",
 );
 
-/// A rollback to 0.3.0 would erase these fields, which opens access or blocks the Service.
-/// A spec that already has one passes, so this never rejects a status update.
-///
-/// The ring's format is 15 from cluster version 0.4 on. Unlike `status.version`, it is also present
-/// before this release has first reconciled the cluster.
-pub(crate) const RESTRICTIONS_NEED_FINALIZATION: Rule = (
-    "[oldSelf.spec, self.spec].map(spec, \
-     has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || \
-     has(spec.networkPolicy.enabled) && !spec.networkPolicy.enabled) || \
-     has(spec.router) && has(spec.router.service) && \
-     (has(spec.router.service.loadBalancerClass) || \
-     has(spec.router.service.loadBalancerSourceRanges) && \
-     size(spec.router.service.loadBalancerSourceRanges) > 0 || \
-     has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != \
-     [false, true] || \
-     (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : \
-     !has(self.status) || !has(self.status.ring) || \
-     has(self.status.ring.format) && self.status.ring.format >= 15)",
-    "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and \
-     loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\"",
-);
-
-/// Release 0.4.0 cannot read a backup without a schedule.
-pub(crate) const PINNED_NEEDS_SCHEDULE: Rule = (
-    "!has(self.spec.backup) || has(self.spec.backup.schedule) || \
-     !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])",
-    "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting \
-     clusterVersion to \"0.5\"",
-);
-/// A spec that already lacks a schedule passes, so this never rejects a status update. The ring's
-/// format is 16 from cluster version 0.5 on.
-pub(crate) const UNFINALIZED_NEEDS_SCHEDULE: Rule = (
-    "[oldSelf.spec, self.spec].map(spec, has(spec.backup) && !has(spec.backup.schedule)) != \
-     [false, true] || has(self.spec.clusterVersion) || \
-     !has(self.status) || !has(self.status.ring) || \
-     has(self.status.ring.format) && self.status.ring.format >= 16",
-    PINNED_NEEDS_SCHEDULE.1,
-);
-
-/// A rollback to 0.4.0 would erase these fields, which keep teams apart.
-pub(crate) const PINNED_FORBIDS_ISOLATION: Rule = (
-    "!(has(self.spec.limits) || has(self.spec.router) && \
-     has(self.spec.router.privateChannels) && self.spec.router.privateChannels) || \
-     !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])",
-    "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the \
-     upgrade by setting clusterVersion to \"0.5\"",
-);
-/// A spec that already has such a field passes, so this never rejects a status update.
-pub(crate) const UNFINALIZED_FORBIDS_ISOLATION: Rule = (
-    "[oldSelf.spec, self.spec].map(spec, has(spec.limits) || \
-     has(spec.router) && has(spec.router.privateChannels) && spec.router.privateChannels) != \
-     [false, true] || has(self.spec.clusterVersion) || \
-     !has(self.status) || !has(self.status.ring) || \
-     has(self.status.ring.format) && self.status.ring.format >= 16",
-    PINNED_FORBIDS_ISOLATION.1,
-);
-
-/// A lower version than before is accepted, so that `helm rollback` does not fail.
+/// A lower version than before is accepted, so that `helm rollback` does not fail. A
+/// cluster with the pin "0.3" or "0.4" keeps the image of its earlier release.
 pub(crate) const CLUSTER_VERSION: Rule = (
-    "self in ['0.3', '0.4', '0.5']",
-    "clusterVersion must be \"0.3\", \"0.4\" or \"0.5\"; omit it to finalize an upgrade after \
+    "self in ['0.3', '0.4', '0.5', '0.6']",
+    "clusterVersion must be \"0.5\" or \"0.6\"; omit it to finalize an upgrade after \
      seven days",
 );
 
@@ -245,7 +189,7 @@ pub(crate) const CLASS_NEEDS_REPLICATION: Rule = (
 
 pub(crate) const IMAGE: Rule = (
     "self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')",
-    "image must be a reference such as registry.example.com/ringkv:0.3.0, without spaces or \
+    "image must be a reference such as registry.example.com/ringkv:0.5.0, without spaces or \
      https://; omit it to use the operator's own image",
 );
 pub(crate) const PULL_SECRETS: Rule = (

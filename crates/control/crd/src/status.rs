@@ -101,7 +101,7 @@ pub struct KvClusterStatus {
     /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
     /// `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
     /// and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled,
-    /// SettingsErased and StartedEmpty are present only while they are true.
+    /// SettingsErased, StartedEmpty and UpgradeHeld are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -130,12 +130,12 @@ impl KvClusterStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionStatus {
-    /// The cluster version, such as `0.3`.
+    /// The cluster version, such as `0.5`.
     pub current: String,
-    /// The oldest release that can run the cluster, such as `0.3.0`.
+    /// The oldest release that can run the cluster, such as `0.5.0`.
     pub oldest_release: String,
     /// The stage of the upgrade: `AwaitingRollout`, `Open`, `Closing`, `Finalizing`, `Finalized`,
-    /// `Pinned`, `LongPinned`, `PinIgnored` or `NeedsHashTags`.
+    /// `Pinned`, `LongPinned`, `PinIgnored`, `NeedsConsent` or `Migrating`.
     pub stage: String,
     /// Healthy running time until the upgrade is finalized, in the stages `Open` and `Closing`.
     // It is written even if it is null, because a merge patch keeps a field that it omits.
@@ -271,6 +271,8 @@ pub enum ConditionType {
     StartedEmpty,
     /// Fields of the spec were lost to the CRD of an earlier release.
     SettingsErased,
+    /// This release does not run the cluster until its owner has made a decision.
+    UpgradeHeld,
     /// The cluster is serving and is in its desired state.
     Ready,
     /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
@@ -298,6 +300,7 @@ impl ConditionType {
             Self::Hibernated => "Hibernated",
             Self::StartedEmpty => "StartedEmpty",
             Self::SettingsErased => "SettingsErased",
+            Self::UpgradeHeld => "UpgradeHeld",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::Stalled => "Stalled",
@@ -329,6 +332,12 @@ pub mod condition_reasons {
     pub const ROLLING: &str = "Rolling";
     /// Progressing: the shards are recording a new cluster version.
     pub const FINALIZING: &str = "Finalizing";
+    /// Progressing, and possibly not Available: the cluster is being migrated to version 0.5.
+    pub const MIGRATING: &str = "Migrating";
+    /// UpgradeHeld: the cluster version is below 0.5, and `clusterVersion` does not raise it.
+    pub const OLD_CLUSTER_VERSION: &str = "OldClusterVersion";
+    /// UpgradeHeld: this release cannot read a Secret that the running one may be using.
+    pub const UNREADABLE_SECRET: &str = "UnreadableSecret";
     /// SettingsErased: the message lists the fields, with their last values.
     pub const FIELDS_PRUNED: &str = "FieldsPruned";
     /// Progressing: a storage pod is restarting.
@@ -421,12 +430,8 @@ pub mod condition_reasons {
     pub const ACCESS_REFUSED: &str = "AccessRefused";
     /// Progressing: the pods are loading new TLS settings or a new cluster token.
     pub const SECURING: &str = "Securing";
-    /// Not Tls: a pod runs a release that does not support TLS.
-    pub const OUTDATED_PODS: &str = "OutdatedPods";
     /// Not Tls: the key of the client CA is lost, and its successor has to be activated.
     pub const CLIENT_CA_LOST: &str = "ClientCaLost";
-    /// Not Tls: `spec.tls` has disappeared although clients must use TLS.
-    pub const TLS_FIELD_MISSING: &str = "TlsFieldMissing";
     /// Not Tls: the client CA expires soon, and has to be replaced.
     pub const CLIENT_CA_EXPIRING: &str = "ClientCaExpiring";
     /// Users: the Secret is valid, and has been copied for the routers.

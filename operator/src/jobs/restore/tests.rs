@@ -51,6 +51,14 @@ fn assert_condition(status: &KvClusterStatus, of: ConditionType, expected: &str)
 }
 
 #[test]
+fn a_migration_comes_before_the_restore() {
+    let (mut case, jobs) = restoring();
+    assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
+    case.observed.verdict = crate::upgrade::hold::Verdict::Migrating;
+    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+}
+
+#[test]
 fn a_cluster_is_neither_ready_nor_backed_up_until_its_job_has_succeeded() {
     let (mut case, mut jobs) = restoring();
     for found in

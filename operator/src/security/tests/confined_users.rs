@@ -1,4 +1,4 @@
-//! Tests of when the routers are given roles that name databases.
+//! Tests of the routers' copy of a file with roles that name databases.
 
 use ring::ClusterVersion;
 use serde_json::json;
@@ -26,55 +26,10 @@ fn given(world: &World) -> &str {
 }
 
 #[test]
-fn a_running_cluster_gets_them_once_its_ring_is_finalized() {
-    let mut world = new_world();
-    supply(&mut world, PLAIN).unwrap();
-    world.start();
-    // Pods of the previous release may still run after finalization was requested.
-    world.spec["clusterVersion"] = json!("0.4");
-    for version in [None, Some(ClusterVersion::V0_2), Some(ClusterVersion::V0_3)] {
-        world.version = version;
-        let message = supply(&mut world, CONFINED).unwrap_err();
-        assert!(message.contains("line 2: ") && message.contains("clusterVersion"), "{message}");
-        assert_eq!(given(&world), PLAIN);
-    }
-    world.version = Some(ClusterVersion::V0_4);
-    supply(&mut world, CONFINED).unwrap();
-    assert_eq!(given(&world), CONFINED);
-
-    world.spec["clusterVersion"] = json!("0.3");
-    assert_eq!(supply(&mut world, CONFINED), Ok(()), "a pin cannot lower the version");
-}
-
-#[test]
-fn a_new_cluster_starts_with_them_unless_it_is_pinned() {
-    let mut world = new_world();
-    supply(&mut world, CONFINED).unwrap();
-    world.start();
-    assert_eq!(given(&world), CONFINED);
-
-    let mut pinned = new_world();
-    pinned.spec["clusterVersion"] = json!("0.3");
-    supply(&mut pinned, CONFINED).unwrap_err();
-    assert!(pinned.decide().blocker.is_some() && !pinned.stored.contains_key(&Kind::Users));
-}
-
-#[test]
-fn they_are_withdrawn_if_retained_volumes_hold_an_older_ring() {
-    let mut world = new_world();
-    supply(&mut world, CONFINED).unwrap();
-    world.start();
-    world.version = Some(ClusterVersion::V0_3);
-    supply(&mut world, CONFINED).unwrap_err();
-    assert_eq!(given(&world), "# No users.\n");
-}
-
-#[test]
 fn a_mistyped_role_is_reported_with_its_line_and_changes_nothing() {
     let mut world = new_world();
     supply(&mut world, CONFINED).unwrap();
     world.start();
-    world.version = Some(ClusterVersion::V0_4);
     for role in
         ["write:", "write:1;2", "write:1, 2", "write:16", "admin:1", "write 1,2", "write ~a:*"]
     {
@@ -95,4 +50,22 @@ fn a_doubtful_line_in_the_routers_copy_locks_out_only_its_own_user() {
     let message = supply(&mut world, &doubtful).unwrap_err();
     assert!(message.contains("line 2: ") && !message.contains("pw-"), "{message}");
     assert_eq!(given(&world), format!("{PLAIN}#\n"));
+}
+
+#[test]
+fn routers_of_an_earlier_release_keep_their_copy_until_the_file_is_valid() {
+    let doubtful = format!("{PLAIN}shop write pw-shop ~shop:*\n");
+    for file in [doubtful.as_bytes(), b"ann read s\xe9same\n"] {
+        let mut world = new_world();
+        supply(&mut world, PLAIN).unwrap();
+        world.start();
+        world.supported_version = Some(ClusterVersion::V0_5);
+        let copy = Data::from([(USERS.to_owned(), file.to_vec())]);
+        world.stored.insert(Kind::Users, copy.clone());
+        supply(&mut world, &doubtful).unwrap_err();
+        assert_eq!(world.stored[&Kind::Users], copy);
+        assert_eq!(world.decide().blocker, None);
+        supply(&mut world, CONFINED).unwrap();
+        assert_eq!(given(&world), CONFINED);
+    }
 }

@@ -59,6 +59,23 @@ fn an_edited_value_is_left_as_it_is_and_saved() {
 }
 
 #[test]
+fn values_that_are_not_text_stay_while_an_earlier_release_uses_them() {
+    let mut cluster = valid(&json!({ "auth": {} }));
+    cluster.supported_version = None;
+    let token = ("token".to_owned(), b"caf\xe9\nnext".to_vec());
+    let password = ("password".to_owned(), b"s\xe9same".to_vec());
+    let stored = &Secrets::from([
+        (Kind::Token, [token.clone()].into()),
+        (Kind::Password, [password.clone()].into()),
+        (Kind::Saved, [token, password].into()),
+    ]);
+    let sources = Sources { cluster: &cluster, stored, remembered: None, has_run: true };
+    let (credentials, events) = sources.recover(random);
+    assert_eq!(credentials.tokens.primary.reveal(), b"caf\xe9");
+    assert_eq!((&credentials.secrets(stored), events.len()), (stored, 0));
+}
+
+#[test]
 fn each_step_of_a_rotation_is_compatible_and_survives_a_deletion_and_a_restart() {
     let accepts = |to: &Tokens, from: &Tokens| to.role_of(from.primary.reveal()).is_some();
     let mut stored = Secrets::new();
@@ -84,7 +101,6 @@ fn a_rotation_waits_for_each_pod_that_may_run_with_other_tokens() {
     let mut peer = World::running(json!({})).peers.remove(0);
     for (lag, deadline, expected) in [
         (Lag::Stale, None, [true, true]),
-        (Lag::Unsupported, None, [true, true]),
         (Lag::Silent, None, [true, true]),
         (Lag::Silent, Some(START + 60), [true, false]),
         (Lag::Opaque, None, [true, false]),

@@ -9,7 +9,7 @@ use tls::{CA_FILE, CERTIFICATE_FILE, Files, KEY_FILE, Mode, Report, Reports, Sco
 
 use crate::observed::{Activity, Peer};
 use crate::security::authority::{Ca, is_accepted, parse};
-use crate::security::{Answer, Data, Decision, Input, Kind, Secrets, decide};
+use crate::security::{Data, Decision, Input, Kind, Secrets, decide};
 use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
 
@@ -26,13 +26,13 @@ pub(super) struct World {
     pub(super) peers: Vec<Peer>,
     /// The internal files and the files for clients that each peer has loaded.
     pub(super) loaded: Vec<[Files; 2]>,
-    pub(super) answers: BTreeMap<String, Answer>,
+    pub(super) answers: BTreeMap<String, Reports>,
     /// The operator's own internal files, unless it has just restarted.
     pub(super) own: Option<Files>,
     pub(super) last_mode: Mode,
     pub(super) now: i64,
-    /// The version of the ring document, if there is one.
-    pub(super) version: Option<ClusterVersion>,
+    /// The newest cluster version that the pods support.
+    pub(super) supported_version: Option<ClusterVersion>,
 }
 
 /// A Secret as cert-manager writes it.
@@ -60,7 +60,7 @@ impl World {
             own,
             last_mode,
             now,
-            version: None,
+            supported_version: Some(ClusterVersion::NEWEST),
         }
     }
 
@@ -106,7 +106,10 @@ impl World {
 
     pub(super) fn decide(&self) -> Decision {
         let input = Input {
-            cluster: &ValidCluster { stored_version: self.version, ..valid(&self.spec) },
+            cluster: &ValidCluster {
+                supported_version: self.supported_version,
+                ..valid(&self.spec)
+            },
             requests: &self.requests,
             stored: &self.stored,
             supplied: &self.supplied,
@@ -153,7 +156,7 @@ impl World {
         let [internal, clients] = self.loaded[pod]
             .each_ref()
             .map(|files| Some(Report { mode: files.mode, digest: files.digest(), validity: None }));
-        let answer = Answer::Reports(Reports { internal, clients });
+        let answer = Reports { internal, clients };
         self.answers.insert(self.peers[pod].uid.clone(), answer);
     }
 

@@ -12,7 +12,7 @@
 //! | `RINGKV_KIND_CLUSTER`, `RINGKV_KIND_ENGINE` | set by `cargo xtask kind`; nodes may be killed |
 //! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | the build of commit dfd6aa0, to upgrade from |
 //! | `RINGKV_SECOND_IMAGE`, `RINGKV_SECOND_CHART` | the same for commit 6987668 |
-//! | `RINGKV_BASELINE_IMAGE`, `RINGKV_BASELINE_CHART` | the same for 0.3.0 |
+//! | `RINGKV_OLDER_IMAGE`, `RINGKV_OLDER_CHART` | the same for 0.4.0 |
 //! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same for the latest release |
 //! | `RINGKV_LONG` | `1`: run the replication tests at full size, and fail on long pauses |
 
@@ -46,7 +46,7 @@ pub(crate) struct Settings {
     /// The image and chart directory of each earlier release to upgrade from.
     pub(crate) first_release: Option<(String, String)>,
     pub(crate) second_release: Option<(String, String)>,
-    pub(crate) baseline_release: Option<(String, String)>,
+    pub(crate) older_release: Option<(String, String)>,
     pub(crate) previous_release: Option<(String, String)>,
     pub(crate) is_long: bool,
     /// The directory in which the sample applications are built.
@@ -88,7 +88,7 @@ fn read(kubeconfig: PathBuf) -> Settings {
         kind: kind.map(|(name, engine)| Kind { name, engine }),
         first_release: release("FIRST"),
         second_release: release("SECOND"),
-        baseline_release: release("BASELINE"),
+        older_release: release("OLDER"),
         previous_release: release("PREVIOUS"),
         is_long: is_long(),
         applications: root().join("target/applications"),

@@ -32,6 +32,11 @@ impl Watch {
         Self::start(cluster, &["pods", "--selector", &selector])
     }
 
+    /// Watches all pods of the cluster.
+    pub(crate) fn pods(cluster: &Cluster) -> anyhow::Result<Self> {
+        Self::start(cluster, &["pods", &cluster.selector()])
+    }
+
     /// Watches the KvCluster resource.
     pub(crate) fn resource(cluster: &Cluster) -> anyhow::Result<Self> {
         Self::start(cluster, &["kvcluster", &cluster.name])

@@ -3,6 +3,7 @@
 
 mod colocation;
 mod healing;
+mod held;
 mod hibernation;
 mod maintenance;
 mod node_failures;

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use serde_json::json;
 
 use super::small;
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::forward::Forward;
 use crate::harness::namespace::exclusive_scenario;
 use crate::harness::{kubectl, operator, pod, secrets, wait};
@@ -21,7 +21,6 @@ fn each_user_has_a_secret_with_a_working_url() -> anyhow::Result<()> {
         secrets::apply(kubectl, "demo-user-taken", [("password", "foreign")])?;
         let listed = json!([{ "user": "Shop@EU", "labels": { "team": "shop" } }]);
         let mut spec = small(2);
-        spec["clusterVersion"] = json!("0.3");
         spec["tls"] = json!({});
         spec["auth"] = json!({ "usersSecret": "users", "connectionSecrets": listed });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
@@ -56,21 +55,11 @@ fn each_user_has_a_secret_with_a_working_url() -> anyhow::Result<()> {
     })
 }
 
-/// Adds a user whose role names databases, which takes effect once the version is finalized.
+/// Adds a user whose role names databases.
 fn add_confined_user(cluster: &Cluster) -> anyhow::Result<()> {
     let kubectl = &cluster.kubectl;
-    let given = || secrets::text(kubectl, "demo-router-users", "users");
-    let before = given()?;
+    let before = secrets::text(kubectl, "demo-router-users", "users")?;
     secrets::apply(kubectl, "users", [("users", format!("{before}cache write:2,1 secret\n"))])?;
-    cluster.wait("the status names the line and the remedy", SETTLE_TIMEOUT, |resource| {
-        let message = condition(resource, "Users").and_then(|it| it["message"].as_str());
-        message.is_some_and(|it| it.contains("line 2") && it.contains("spec.clusterVersion"))
-    })?;
-    ensure!(given()? == before, "the routers were given a file that 0.3.0 cannot read");
-
-    // Private channels would need version 0.5.
-    let shared = json!({ "privateChannels": false });
-    cluster.patch_spec(&json!({ "clusterVersion": "0.4", "router": shared }))?;
     wait_reply(cluster, "demo-user-cache", "SET greeting cached", "OK")?;
     wait_reply(cluster, "demo-user-cache", "COPY greeting greeting DB 1 REPLACE", "1")?;
     wait_reply(cluster, "demo-user-cache", "FLUSHDB", "OK")?;

@@ -1,7 +1,6 @@
 //! Shell. Runs the CEL rules and the schema constraints against the test manifests.
 
 use kube::core::cel::{Validator, apply_defaults};
-use ring::{ClusterVersion, Mode};
 use serde_json::{Value, json};
 
 use super::constraints;
@@ -89,44 +88,10 @@ fn a_schedule_is_refused_only_for_a_value_that_cron_does_not_have() {
 }
 
 #[test]
-fn what_the_previous_release_lacks_waits_for_finalization() {
-    let schema = schema();
-    for spec in [
-        json!({ "backup": { "location": "/", "volumeClaim": "a", "continuous": true } }),
-        json!({ "router": { "privateChannels": true } }),
-        json!({ "limits": { "maxUserClients": 100 } }),
-    ] {
-        for (version, n_errors) in [(ClusterVersion::V0_4, 1), (ClusterVersion::V0_5, 0)] {
-            let status = json!({ "ring": { "format": Mode::Serving.format(version) } });
-            assert_eq!(update_rejections(&schema, &spec, &status).len(), n_errors, "{spec}");
-        }
-    }
-}
-
-#[test]
 fn every_rule_for_the_whole_resource_names_a_declared_field() {
     let schema = schema();
     for rule in schema["x-kubernetes-validations"].as_array().expect("rules") {
         let path = rule["fieldPath"].as_str().expect("a field path");
         assert!(schema.pointer(&path.replace('.', "/properties/")).is_some(), "{path}");
-    }
-}
-
-/// These cases cannot be manifests, because `kubectl apply` does not write a status.
-#[test]
-fn restrictions_wait_for_finalization_even_before_the_first_reconcile() {
-    let schema = schema();
-    let status = |mode: Mode, version| json!({ "ring": { "format": mode.format(version) } });
-    let unpinned = json!({ "networkPolicy": { "clients": [] } });
-    let finalizing = json!({ "networkPolicy": { "clients": [] }, "clusterVersion": "0.4" });
-    for (status, spec, is_accepted) in [
-        (status(Mode::Serving, ClusterVersion::V0_3), &unpinned, false),
-        (status(Mode::Restoring, ClusterVersion::V0_3), &unpinned, false),
-        (status(Mode::Serving, ClusterVersion::V0_3), &finalizing, true),
-        (status(Mode::Serving, ClusterVersion::V0_4), &unpinned, true),
-        (json!({ "observedGeneration": -1 }), &unpinned, true),
-    ] {
-        let expected = (!is_accepted).then_some(crate::rules::RESTRICTIONS_NEED_FINALIZATION.1);
-        assert_eq!(update_rejections(&schema, spec, &status), expected.as_slice(), "{status}");
     }
 }

@@ -4,7 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
-  clusterVersion: "0.4"
+  clusterVersion: "0.6"
   storage:
     size: 4Gi
 ---

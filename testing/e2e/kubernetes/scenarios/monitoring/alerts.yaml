@@ -135,6 +135,29 @@ tests:
               summary: KvCluster shop/demo is degraded
               description: It serves clients, but needs attention. The Degraded condition says why.
 
+  - name: one owner decides on a held upgrade at once, and another does not
+    interval: 1m
+    input_series:
+      - series: ringkv_operator_upgrade_held{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/demo"}
+        values: 1x20
+      - series: ringkv_operator_upgrade_held{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 1x9 0x10
+    alert_rule_test:
+      - {alertname: RingkvUpgradeHeld, eval_time: 14m, exp_alerts: []}
+      - alertname: RingkvUpgradeHeld
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ringkv-system, service: ringkv-metrics, kvcluster: shop/demo}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvupgradeheld
+              summary: The upgrade of KvCluster shop/demo waits for your decision
+              description: >-
+                To stay on the present image, set spec.image to it. To migrate a cluster version
+                below 0.5 for good: kubectl patch kvcluster demo --namespace shop --type merge
+                --patch '{"spec":{"clusterVersion":"0.5"}}'. To print the cause, and the command for
+                each choice: kubectl get kvcluster demo --namespace shop
+                --output jsonpath='{.status.conditions[?(@.type=="UpgradeHeld")].message}'
+
   - name: one pod stays down, and another restarts
     interval: 1m
     input_series:

@@ -7,6 +7,7 @@ use e2e::random::Random;
 use e2e::resp::Client;
 use serde_json::json;
 
+use super::held::{run, wait_held};
 use super::{Fixture, spec};
 use crate::harness::cluster::SETTLE_TIMEOUT;
 use crate::harness::namespace::{exclusive_scenario, scenario};
@@ -95,6 +96,7 @@ fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
         let mut fixture = Fixture::start(namespace, &spec)?;
         wait_image(&fixture.cluster, image)?;
         upgrade(&settings.image)?;
+        run(&fixture.cluster, &wait_held(&fixture.cluster, "OldClusterVersion")?)?;
         wait_image(&fixture.cluster, &settings.image)?;
         fixture.settle()?;
         fixture.require_recovery("an unreplicated upgrade", Duration::MAX)?;
@@ -122,12 +124,13 @@ fn the_second_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
         fixture.require_no_errors("data is written", Duration::MAX)?;
         let pvcs = fixture.cluster.pvcs()?;
         operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+        run(&fixture.cluster, &wait_held(&fixture.cluster, "OldClusterVersion")?)?;
         wait_image(&fixture.cluster, &settings.image)?;
         fixture.cluster.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
         let status = &fixture.settle_spread()?["status"];
         ensure!(status["copies"] == "3/3", "{status}");
         ensure!(fixture.cluster.pvcs()? == pvcs, "a PVC was replaced");
-        fixture.require_no_errors("a replicated upgrade", LEADERSHIP_TRANSFER_GOAL)?;
+        fixture.require_recovery("a migration", Duration::MAX)?;
         ballast(&fixture, UPGRADED_BYTES, false)?;
         fixture.finish()
     })

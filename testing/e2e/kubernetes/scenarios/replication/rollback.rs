@@ -1,4 +1,4 @@
-//! Shell. `helm upgrade` from an earlier release, `helm rollback`, another upgrade, and
+//! Shell. `helm upgrade` from the previous release, `helm rollback`, another upgrade, and
 //! finalization, while transfers and a job queue run beside the usual clients.
 
 use std::path::Path;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release};
 use super::{Fixture, LOW_RATE, spec};
 use crate::harness::applications::Applications;
-use crate::harness::cluster::{SETTLE_TIMEOUT, condition, has_reason};
+use crate::harness::cluster::{SETTLE_TIMEOUT, has_reason};
 use crate::harness::namespace::{Namespace, exclusive_scenario};
 use crate::harness::{nodes, operator};
 use crate::scenarios::image_roll::wait_image;
@@ -25,50 +25,17 @@ use crate::scenarios::image_roll::wait_image;
 /// Leaves the machine enough CPU time for the rollouts.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 
-/// An earlier release, and what a rollback to it must report.
-#[derive(Clone, Copy)]
-struct Rollback {
-    release: Release,
-    /// The settings that its CRD lacks, as the condition `SettingsErased` lists them.
-    erased: &'static str,
-    /// The reason with which its operator refuses a finalized cluster.
-    refusal: &'static str,
-}
+const RELEASE: Release = Release::PREVIOUS;
 
 #[test]
 fn the_previous_release_is_upgraded_and_rolled_back() -> anyhow::Result<()> {
-    let rollback = Rollback {
-        release: Release::PREVIOUS,
-        erased: "spec.router.slowlogLogSlowerThan: 5000",
-        // This operator refuses `spec.clusterVersion` before it reads the ring.
-        refusal: "InvalidSpec",
-    };
-    exclusive_scenario("copies-previous", |namespace| {
-        upgrade_and_roll_back(namespace, rollback, namespace.settings.previous_release.as_ref())
-    })
+    exclusive_scenario("copies-previous", upgrade_and_roll_back)
 }
 
-#[test]
-fn a_pinned_cluster_returns_to_the_baseline_release() -> anyhow::Result<()> {
-    let rollback = Rollback {
-        release: Release::BASELINE,
-        erased: r#"spec.clusterVersion: "0.3", spec.router.slowlogLogSlowerThan: 5000"#,
-        refusal: "ReconcileFailed",
-    };
-    exclusive_scenario("copies-baseline", |namespace| {
-        upgrade_and_roll_back(namespace, rollback, namespace.settings.baseline_release.as_ref())
-    })
-}
-
-fn upgrade_and_roll_back(
-    namespace: &Namespace,
-    rollback: Rollback,
-    image_and_chart: Option<&(String, String)>,
-) -> anyhow::Result<()> {
-    let release = rollback.release;
+fn upgrade_and_roll_back(namespace: &Namespace) -> anyhow::Result<()> {
     let settings = namespace.settings;
-    let Some((previous, chart)) = image_and_chart else {
-        stages::skips::record(format!("RINGKV_{}_IMAGE and its chart are not set", release.name));
+    let Some((previous, chart)) = &settings.previous_release else {
+        stages::skips::record("RINGKV_PREVIOUS_IMAGE and its chart are not set");
         return Ok(());
     };
     let _restore = install_release(settings, previous, chart)?;
@@ -94,30 +61,26 @@ fn upgrade_and_roll_back(
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
     arrive(&mut fixture, &settings.image, "upgraded")?;
     ensure!(cluster.pvcs()? == pvcs, "a PVC was replaced");
-    cluster.patch_spec(&new_setting())?;
     let backups = tempfile::tempdir()?;
-    use_the_window(&mut fixture, release, backups.path())?;
-    if release.needs_finalization() {
-        cluster.patch_spec(&json!({ "clusterVersion": release.version }))?;
-        wait_version(&fixture, release.version, "Pinned")?;
-    }
+    use_the_window(&mut fixture, backups.path())?;
+    cluster.patch_spec(&json!({ "clusterVersion": RELEASE.version }))?;
+    wait_version(&fixture, RELEASE.version, "Pinned")?;
 
     operator::roll_back(settings)?;
     arrive(&mut fixture, previous, "withdrawn")?;
     let verify = Ringkv::new(["backup", "verify"]).arg(backups.path());
-    e2e::scenario(verify.program(release.program()?).json())?;
-    // A new generation must not hide what the earlier CRD has erased.
+    e2e::scenario(verify.program(RELEASE.program()?).json())?;
     fixture.rescale()?;
     fixture.settle()?;
 
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
     arrive(&mut fixture, &settings.image, "retried")?;
-    if release.needs_finalization() {
-        finalize(&fixture, rollback)?;
-        require_refused_rollback(&fixture, rollback.refusal)?;
-        operator::upgrade(settings, "charts/ringkv", &settings.image)?;
-        arrive(&mut fixture, &settings.image, "finalized")?;
-    }
+    wait_version(&fixture, RELEASE.version, "Pinned")?;
+    cluster.patch_spec(&json!({ "clusterVersion": NEWEST_VERSION }))?;
+    wait_version(&fixture, NEWEST_VERSION, "Finalized")?;
+    require_refused_rollback(&fixture)?;
+    operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    arrive(&mut fixture, &settings.image, "finalized")?;
     wait_version(&fixture, NEWEST_VERSION, "Finalized")?;
 
     drop(progress_requests);
@@ -126,18 +89,14 @@ fn upgrade_and_roll_back(
     fixture.finish()
 }
 
-/// A setting that neither earlier CRD has.
-fn new_setting() -> Value {
-    json!({ "router": { "slowlogLogSlowerThan": 5_000 } })
-}
-
 /// After finalization, the earlier operator must leave the pods alone.
-fn require_refused_rollback(fixture: &Fixture, reason: &str) -> anyhow::Result<()> {
+fn require_refused_rollback(fixture: &Fixture) -> anyhow::Result<()> {
     let cluster = &fixture.cluster;
     let settings = cluster.settings;
     operator::roll_back(settings)?;
     cluster.wait("the previous operator refuses the cluster", SETTLE_TIMEOUT, |resource| {
-        has_reason(resource, "Degraded", reason)
+        // It refuses `spec.clusterVersion` before it reads the ring.
+        has_reason(resource, "Degraded", "InvalidSpec")
     })?;
     let set = cluster.kubectl.get(&["statefulset", "demo"])?;
     ensure!(set["spec"]["template"]["spec"]["containers"][0]["image"] == settings.image);
@@ -162,7 +121,7 @@ fn start_transfers(
 }
 
 /// Kills the operator during a rescale, rebuilds the replicas of a pod, and makes a backup.
-fn use_the_window(fixture: &mut Fixture, release: Release, backups: &Path) -> anyhow::Result<()> {
+fn use_the_window(fixture: &mut Fixture, backups: &Path) -> anyhow::Result<()> {
     let cluster = fixture.cluster.clone();
     cluster.patch_spec(&json!({ "rebalance": { "maxBytesPerSecond": 100_000 } }))?;
     fixture.rescale()?;
@@ -181,28 +140,12 @@ fn use_the_window(fixture: &mut Fixture, release: Release, backups: &Path) -> an
     let url =
         format!("--url=http://{}", nodes::node_port(cluster.settings, &fixture.client_node, port)?);
     e2e::scenario(Ringkv::new(["backup", &url]).arg(backups).json())?;
-    let reported = &wait_version(fixture, release.version, release.stage_after_upgrade())?["status"]
-        ["version"];
+    let reported = &wait_version(fixture, RELEASE.version, "Open")?["status"]["version"];
     let routed = &cluster.wait_status(fixture.shards, 3)?["version"];
     ensure!(routed["stage"] == reported["stage"], "{routed}");
-    if release.needs_finalization() {
-        ensure!(routed["seconds_left"].is_u64(), "{routed}");
-        fixture.require_event("RollbackWindowOpen")?;
-    }
+    ensure!(routed["seconds_left"].is_u64(), "{routed}");
+    fixture.require_event("RollbackWindowOpen")?;
     fixture.require_no_errors("the rollback window", Duration::MAX)
-}
-
-/// The pin must have outlasted the rollback, even though the baseline's CRD lacks the field.
-fn finalize(fixture: &Fixture, rollback: Rollback) -> anyhow::Result<()> {
-    let resource = wait_version(fixture, rollback.release.version, "Pinned")?;
-    let erased = condition(&resource, "SettingsErased").context("nothing is reported as erased")?;
-    let message = erased["message"].as_str().unwrap_or_default();
-    ensure!(message.contains(&format!("installed: {}. Set", rollback.erased)), "{message}");
-    fixture.cluster.patch_spec(&new_setting())?;
-    fixture.cluster.patch_spec(&json!({ "clusterVersion": NEWEST_VERSION }))?;
-    let resource = wait_version(fixture, NEWEST_VERSION, "Finalized")?;
-    ensure!(condition(&resource, "SettingsErased").is_none(), "{}", resource["status"]);
-    Ok(())
 }
 
 fn wait_version(fixture: &Fixture, current: &str, stage: &str) -> anyhow::Result<Value> {

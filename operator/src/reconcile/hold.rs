@@ -1,0 +1,63 @@
+//! Shell. The step that maintains the Secrets, and then decides which image the cluster runs.
+
+use std::sync::Arc;
+
+use crd::KvCluster;
+
+use super::observe::Objects;
+use super::{BLOCKED_INTERVAL, POLL_INTERVAL, Reconcile};
+use crate::error::ReconcileError;
+use crate::kubernetes::watches::api;
+use crate::observed::ObservedState;
+use crate::security::secret_store;
+use crate::upgrade::hold::{Check, Verdict, secrets};
+use crate::validate::ValidCluster;
+
+impl<'a> Reconcile<'a> {
+    /// Returns the objects with the image that all later phases use.
+    pub(super) async fn check_rollout(
+        &mut self,
+        resource: &'a KvCluster,
+        mut cluster: ValidCluster,
+        mut observed: ObservedState,
+    ) -> Result<Objects<'a>, ReconcileError> {
+        // The cache may not show the coordinator's last write yet.
+        let committed = self.memory.document().map(|document| document.version());
+        cluster.stored_version = cluster.stored_version.max(committed);
+        let running = self.memory.coordinator.as_ref();
+        let ring = running.map_or_else(Arc::default, |it| it.coordinator.status());
+        let stored = self.stored_status();
+        let check = Check { cluster: &cluster, observed: &observed, ring: &ring, stored: &stored };
+        if let Some(why) = check.refusal() {
+            return Err(ReconcileError::InvalidSpec(why));
+        }
+
+        // The Secrets are written this early because no pod can be contacted without them. They
+        // must suit the pods that run now.
+        let supported_version =
+            check.present().map_or(cluster.supported_version, |it| it.supported_version);
+        let present = Box::new(ValidCluster { supported_version, ..cluster.clone() });
+        let (token, blocker) = self.maintain_secrets(resource, &present).await?;
+
+        let mut unreadable = Vec::new();
+        if check.is_upgrade() {
+            let api = api(&self.context.client, Some(&cluster.namespace));
+            let found = secret_store::read_all(&api, secrets::names(&cluster).collect()).await?;
+            unreadable = secrets::unreadable(&cluster, &found);
+        }
+        let (verdict, cluster) = check.decide(unreadable);
+        match verdict {
+            Verdict::Proceed | Verdict::AwaitingStart | Verdict::NeedsConsent(_) => {}
+            // A user's Secrets are not watched.
+            Verdict::Held(_) => self.memory.security.requeue_within(BLOCKED_INTERVAL),
+            Verdict::Finalizing
+            | Verdict::AwaitingHealth
+            | Verdict::Stopping
+            | Verdict::Migrating => {
+                self.memory.security.requeue_within(POLL_INTERVAL);
+            }
+        }
+        observed.verdict = verdict;
+        Ok(Objects { resource, cluster, observed, token, blocker })
+    }
+}
