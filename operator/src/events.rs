@@ -246,6 +246,9 @@ pub(crate) fn between(
 fn of_upgrade(before: &KvClusterStatus, after: &KvClusterStatus) -> Option<Event> {
     let stage = stage_of(after).filter(|stage| stage.is_news_after(stage_of(before)))?;
     let reason = match stage {
+        // The condition `UpgradeHeld` has an event with the commands.
+        UpgradeStage::NeedsConsent => return None,
+        UpgradeStage::Migrating => reason::MIGRATING,
         UpgradeStage::Open => "RollbackWindowOpen",
         UpgradeStage::Closing => "RollbackWindowClosing",
         UpgradeStage::Finalized => "UpgradeFinalized",

@@ -9,7 +9,7 @@ use crd::KvCluster;
 use crd::names::{CLUSTER_LABEL, COMPONENT_LABEL, Component, Names};
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{BoxStream, SelectAll};
-use futures_util::{FutureExt, StreamExt, TryStreamExt, future};
+use futures_util::{FutureExt, StreamExt, future};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};

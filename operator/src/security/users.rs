@@ -1,6 +1,7 @@
 //! Pure. The routers' copy of the users, which only ever receives a file that they can parse.
 
 use crd::condition_reasons as reason;
+use ring::ClusterVersion;
 use shard_api::Users;
 
 use super::supplied::Supplied;
@@ -27,7 +28,15 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
     let Some(name) = &auth.users_secret else { return (copy(NO_USERS), None) };
     let secret = Supplied::new(input, "auth.usersSecret", name);
     let checked = secret.value(USERS).and_then(|bytes| {
-        Users::parse(bytes).map(|_| bytes).map_err(|error| secret.invalid(error))
+        let users = Users::parse(bytes).map_err(|error| secret.invalid(error))?;
+        // A held cluster may have routers of 0.3.0, which do not start with such a role.
+        let is_old = input.cluster.stored_version.is_some_and(|it| it < ClusterVersion::V0_4);
+        match users.first_confined_line().filter(|_| is_old) {
+            Some(line) => Err(secret.invalid(format_args!(
+                "line {line}: a role that names databases needs spec.clusterVersion \"0.5\""
+            ))),
+            None => Ok(bytes),
+        }
     });
     match checked {
         Ok(bytes) => {

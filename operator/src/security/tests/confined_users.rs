@@ -69,3 +69,13 @@ fn routers_of_an_earlier_release_keep_their_copy_until_the_file_is_valid() {
         assert_eq!(given(&world), CONFINED);
     }
 }
+
+#[test]
+fn a_cluster_that_is_held_at_version_0_3_gets_no_confined_role() {
+    let mut world = new_world();
+    supply(&mut world, PLAIN).unwrap();
+    world.start();
+    world.version = Some(ClusterVersion::V0_3);
+    assert!(supply(&mut world, CONFINED).unwrap_err().contains("line 2: "));
+    assert_eq!(given(&world), PLAIN);
+}

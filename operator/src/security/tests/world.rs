@@ -31,6 +31,8 @@ pub(super) struct World {
     pub(super) own: Option<Files>,
     pub(super) last_mode: Mode,
     pub(super) now: i64,
+    /// The version of the ring document, if there is one.
+    pub(super) version: Option<ClusterVersion>,
     /// The newest cluster version that the pods support.
     pub(super) supported_version: Option<ClusterVersion>,
 }
@@ -60,6 +62,7 @@ impl World {
             own,
             last_mode,
             now,
+            version: None,
             supported_version: Some(ClusterVersion::NEWEST),
         }
     }
@@ -107,6 +110,7 @@ impl World {
     pub(super) fn decide(&self) -> Decision {
         let input = Input {
             cluster: &ValidCluster {
+                stored_version: self.version,
                 supported_version: self.supported_version,
                 ..valid(&self.spec)
             },

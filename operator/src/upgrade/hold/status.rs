@@ -61,7 +61,7 @@ impl Verdict {
         now: &Time,
     ) -> KvClusterStatus {
         let migrating = |message: &str| ConditionState::yes(reason::MIGRATING, message);
-        let progress = status.version.as_ref().map_or("", |version| &version.message);
+        let progress = progress(&status);
         let mut changes = match self {
             Self::Proceed | Self::AwaitingStart => return status,
             Self::Held(cases) => {
@@ -101,8 +101,7 @@ impl Verdict {
                 }))
             }
             Self::Finalizing => {
-                let message =
-                    format!("the image changes at cluster version {BASELINE}: {progress}");
+                let message = format!("the image changes after the migration, {progress}");
                 vec![(Progressing, migrating(&message))]
             }
             Self::AwaitingHealth => {
@@ -115,8 +114,7 @@ impl Verdict {
                 vec![(Progressing, migrating(message))]
             }
             Self::Migrating => {
-                let message =
-                    format!("clients are served from cluster version {BASELINE}: {progress}");
+                let message = format!("clients are served after the migration, {progress}");
                 let unavailable = ConditionState::no(reason::MIGRATING, &message);
                 vec![(Progressing, migrating(&message)), (Available, unavailable)]
             }
@@ -132,6 +130,16 @@ impl Verdict {
         }
         summarize(status, before, now)
     }
+}
+
+/// Continues a sentence about the migration.
+fn progress(status: &KvClusterStatus) -> String {
+    let current = status.version.as_ref().map_or("unknown", |version| &version.current);
+    let moved = status.rebalance.as_ref().map(|it| format!(", with {} keys moved", it.keys_moved));
+    format!(
+        "which needs every shard, and is at cluster version {current} of {BASELINE}{}",
+        moved.unwrap_or_default()
+    )
 }
 
 /// Explains why a cluster that has no pods yet gets none with this pin.
