@@ -191,20 +191,7 @@ pub(crate) fn between(
     }
     match changed(ConditionType::Degraded) {
         Some((_, true, new)) => {
-            let action = match &*new.reason {
-                // The other conditions already publish events for these.
-                reason::SERVERS_UNAVAILABLE
-                | reason::ROUTERS_UNAVAILABLE
-                | reason::INVALID_SECRET
-                | reason::OLD_CLUSTER_VERSION
-                | reason::UNREADABLE_SECRET
-                | reason::SHARED_MACHINE => None,
-                reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
-                reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
-                reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => Some("Restore"),
-                reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
-                _ => Some("Reconcile"),
-            };
+            let action = action_of_degradation(&new.reason);
             events.extend(action.map(|action| warning(&new.reason, action, &new.message)));
         }
         Some((true, false, _)) => {
@@ -240,6 +227,24 @@ pub(crate) fn between(
     events.extend(announced.map(of_announcement));
     events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
+}
+
+/// The action of the event for this reason of `Degraded`, unless it needs no event.
+fn action_of_degradation(cause: &str) -> Option<&'static str> {
+    match cause {
+        // The other conditions already publish events for these.
+        reason::SERVERS_UNAVAILABLE
+        | reason::ROUTERS_UNAVAILABLE
+        | reason::INVALID_SECRET
+        | reason::OLD_CLUSTER_VERSION
+        | reason::UNREADABLE_SECRET
+        | reason::SHARED_MACHINE => None,
+        reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
+        reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
+        reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => Some("Restore"),
+        reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
+        _ => Some("Reconcile"),
+    }
 }
 
 /// Returns an event if an upgrade has reached a stage that users should know of.

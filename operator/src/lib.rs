@@ -12,6 +12,7 @@ mod events;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod hibernation;
+mod hold;
 mod jobs;
 mod kubernetes;
 mod metrics;
@@ -29,6 +30,7 @@ mod status;
 mod tests;
 mod upgrade;
 mod validate;
+mod verdict;
 mod view;
 mod volumes;
 

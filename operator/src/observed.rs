@@ -37,7 +37,7 @@ pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, Vol
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
 use crate::quota::Demand;
-use crate::upgrade::hold::{RING_FORMAT, Verdict};
+use crate::verdict::Verdict;
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
 /// Its value is the shard's incarnation (the ID of its volume), or `unused` if the shard never
@@ -49,6 +49,10 @@ pub(crate) const EXPANSION: &str = "ringkv.dev/expansion";
 
 /// The annotation that `kubectl rollout restart` sets on a pod template.
 pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+
+/// The annotation of the StatefulSet with the newest ring format that its image reads. The
+/// operators of 0.5.0 and earlier do not write it, and remove it after a rollback.
+pub(crate) const RING_FORMAT: &str = "ringkv.dev/ring-format";
 
 /// A container counts as crash-looping after this many restarts.
 const CRASH_LOOP_RESTARTS: i32 = 2;

@@ -29,7 +29,7 @@ use self::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
 use crate::hibernation;
 use crate::kubernetes::watches::Cluster;
-use crate::upgrade::hold::Verdict;
+use crate::verdict::Verdict;
 
 /// The delay before the next reconcile if the observed state turned out to be outdated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -1,6 +1,5 @@
 //! Pure. Connects the rollback window to a KvCluster's spec, status and events (ADR 54).
 
-pub(crate) mod hold;
 pub(crate) mod settings;
 
 use crd::{KvClusterStatus, VersionStatus};

@@ -11,10 +11,9 @@ use serde_json::{Value, json};
 
 use super::pod::{self, HTTP, METRICS, PEER, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
-use crate::observed::{ObservedState, RESTARTED_AT};
+use crate::observed::{ObservedState, RESTARTED_AT, RING_FORMAT};
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::from_bytes;
-use crate::upgrade::hold::RING_FORMAT;
 use crate::validate::ValidCluster;
 
 const DATA_DIRECTORY: &str = "/data";

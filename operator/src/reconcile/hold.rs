@@ -7,11 +7,12 @@ use crd::KvCluster;
 use super::observe::Objects;
 use super::{BLOCKED_INTERVAL, POLL_INTERVAL, Reconcile};
 use crate::error::ReconcileError;
+use crate::hold::{Check, secrets};
 use crate::kubernetes::watches::api;
 use crate::observed::ObservedState;
 use crate::security::secret_store;
-use crate::upgrade::hold::{Check, Verdict, secrets};
 use crate::validate::ValidCluster;
+use crate::verdict::Verdict;
 
 impl<'a> Reconcile<'a> {
     /// Returns the objects with the image that all later phases use.

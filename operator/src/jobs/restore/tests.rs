@@ -54,7 +54,7 @@ fn assert_condition(status: &KvClusterStatus, of: ConditionType, expected: &str)
 fn a_migration_comes_before_the_restore() {
     let (mut case, jobs) = restoring();
     assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
-    case.observed.verdict = crate::upgrade::hold::Verdict::Migrating;
+    case.observed.verdict = crate::verdict::Verdict::Migrating;
     assert_eq!(step(&case, &jobs), RestoreStep::Wait);
 }
 

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use e2e::contents::every_type::Written;
 use serde_json::json;
 
-use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release};
+use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release, run, wait_held};
 use super::{Fixture, LOW_RATE, spec};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::namespace::exclusive_scenario;
 use crate::harness::watch::Watch;
-use crate::harness::{kubectl, operator, pod, secrets};
+use crate::harness::{operator, pod, secrets};
 use crate::scenarios::image_roll::{image_of, wait_image};
 use crate::scenarios::small;
 
@@ -163,26 +163,6 @@ fn retained_volumes_of_an_old_version_wait_for_consent() -> anyhow::Result<()> {
         ensure!(cluster.owners()? == owners, "the ring has changed");
         Ok(())
     })
-}
-
-/// Waits for the condition and its event, and returns the command that lets the upgrade go on.
-pub(super) fn wait_held(cluster: &Cluster, reason: &str) -> anyhow::Result<String> {
-    let resource = cluster
-        .wait("the upgrade is held", SETTLE_TIMEOUT, |it| has_reason(it, "UpgradeHeld", reason))?;
-    cluster.wait_warning(reason)?;
-    let message = condition(&resource, "UpgradeHeld").and_then(|it| it["message"].as_str());
-    let command = message.and_then(|message| message.rsplit('`').nth(1));
-    command.map(str::to_owned).context("the message has no command")
-}
-
-/// Runs a command from the status in a shell.
-pub(super) fn run(cluster: &Cluster, command: &str) -> anyhow::Result<()> {
-    let settings = cluster.settings;
-    let script = command.replace("kubectl ", "\"$0\" ");
-    let output =
-        kubectl::run(settings.command("sh").args(["-c", &script]).arg(&settings.kubectl), None)?;
-    ensure!(output.succeeded, "{command}: {output:?}");
-    Ok(())
 }
 
 fn require_image(cluster: &Cluster, image: &str) -> anyhow::Result<()> {

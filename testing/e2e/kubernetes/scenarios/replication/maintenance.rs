@@ -2,18 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use e2e::random::Random;
 use e2e::resp::Client;
 use serde_json::json;
 
-use super::held::{run, wait_held};
 use super::{Fixture, spec};
-use crate::harness::cluster::SETTLE_TIMEOUT;
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::settings::Settings;
 use crate::harness::undo::Undo;
-use crate::harness::{nodes, operator};
+use crate::harness::{kubectl, nodes, operator};
 use crate::scenarios::image_roll::wait_image;
 
 pub(super) const LEADERSHIP_TRANSFER_GOAL: Duration = Duration::from_millis(500);
@@ -147,6 +146,26 @@ pub(super) fn install_release(
     // Start as a user of that release did, with a fresh installation.
     operator::uninstall(settings)?;
     operator::upgrade(settings, chart, image).map(|()| installed)
+}
+
+/// Waits for the condition and its event, and returns the command that lets the upgrade go on.
+pub(super) fn wait_held(cluster: &Cluster, reason: &str) -> anyhow::Result<String> {
+    let resource = cluster
+        .wait("the upgrade is held", SETTLE_TIMEOUT, |it| has_reason(it, "UpgradeHeld", reason))?;
+    cluster.wait_warning(reason)?;
+    let message = condition(&resource, "UpgradeHeld").and_then(|it| it["message"].as_str());
+    let command = message.and_then(|message| message.rsplit('`').nth(1));
+    command.map(str::to_owned).context("the message has no command")
+}
+
+/// Runs a command from the status in a shell.
+pub(super) fn run(cluster: &Cluster, command: &str) -> anyhow::Result<()> {
+    let settings = cluster.settings;
+    let script = command.replace("kubectl ", "\"$0\" ");
+    let output =
+        kubectl::run(settings.command("sh").args(["-c", &script]).arg(&settings.kubectl), None)?;
+    ensure!(output.succeeded, "{command}: {output:?}");
+    Ok(())
 }
 
 fn change_replication_factor(fixture: &mut Fixture, replication_factor: u8) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Pure. The one check before a new image is rolled out to a cluster of an earlier release (ADR 71).
+//! Pure. The one check before a cluster of an earlier release gets a new image (ADR 71).
 //!
 //! A cluster that needs its owner's decision keeps its present image, and is otherwise reconciled
 //! as usual. The check has no state of its own: the StatefulSet has the present image, and what is
@@ -10,55 +10,9 @@ mod status;
 use crd::KvClusterStatus;
 use ring::ClusterVersion;
 
-use self::secrets::UnreadableSecret;
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
-
-/// The annotation of the StatefulSet with the newest ring format that its image reads. The
-/// operators of 0.5.0 and earlier do not write it, and remove it after a rollback.
-pub(crate) const RING_FORMAT: &str = "ringkv.dev/ring-format";
-
-/// A reason for which the owner of a cluster must decide before this release may run it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Case {
-    /// This release does not serve the cluster's version, and migrating rules out a rollback.
-    OldClusterVersion(ClusterVersion),
-    /// An earlier release may be using a Secret that this one cannot read.
-    UnreadableSecret(UnreadableSecret),
-}
-
-/// The outcome of the check.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The cluster gets the image that its spec asks for, or has it already.
-    #[default]
-    Proceed,
-    /// It keeps its image until its owner has decided all of these cases.
-    Held(Vec<Case>),
-    /// It keeps its image until its pods have run, and have reported the cluster version.
-    AwaitingStart,
-    /// It keeps its image while its pods, which support the baseline, migrate to that.
-    Finalizing,
-    /// Its pods have to stop, but the migration could not finish until every shard is back.
-    AwaitingHealth,
-    /// All pods are stopping, because they must not run beside those of the next image.
-    Stopping,
-    /// Pods of this release are migrating it, and serve no clients yet.
-    Migrating,
-    /// Pods of this release have found data of this version, which they may not migrate.
-    NeedsConsent(ClusterVersion),
-}
-
-impl Verdict {
-    const fn keeps_image(&self) -> bool {
-        !matches!(self, Self::Proceed | Self::Migrating | Self::NeedsConsent(_))
-    }
-
-    /// Whether a restore has to wait, because the cluster version must be raised first.
-    pub(crate) const fn delays_restore(&self) -> bool {
-        !matches!(self, Self::Proceed | Self::Held(_))
-    }
-}
+use crate::verdict::{Case, UnreadableSecret, Verdict};
 
 /// The image in a cluster's pod templates.
 #[derive(Clone, Debug, PartialEq, Eq)]

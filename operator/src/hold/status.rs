@@ -1,15 +1,14 @@
 //! Pure. Reports a [`Verdict`], with the commands for each choice that it leaves to the owner.
 
-use crd::ConditionType::{Available, Degraded, Progressing, UpgradeHeld};
+use crd::ConditionType::{self, Available, Degraded, Progressing, UpgradeHeld};
 use crd::{KvClusterStatus, ROTATE_TOKEN, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ring::ClusterVersion;
 use serde_json::json;
 
-use super::secrets::{Format, SecretFile, UnreadableSecret};
-use super::{Case, Verdict};
 use crate::condition::{ConditionState, summarize};
 use crate::validate::ValidCluster;
+use crate::verdict::{Case, Format, SecretFile, UnreadableSecret, Verdict};
 
 const BASELINE: ClusterVersion = ClusterVersion::BASELINE;
 
@@ -64,42 +63,8 @@ impl Verdict {
         let progress = progress(&status);
         let mut changes = match self {
             Self::Proceed | Self::AwaitingStart => return status,
-            Self::Held(cases) => {
-                let Some(first) = cases.first() else { return status };
-                let image = cluster.spec.image.as_deref().unwrap_or_default();
-                let keep = patch_command(cluster, "image", image);
-                let mut parts = vec![format!(
-                    "the cluster keeps its image until you decide. To stay on it: `{keep}`"
-                )];
-                parts.extend(cases.iter().map(|case| case.describe(cluster)));
-                let held = ConditionState::yes(first.reason(), parts.join(". "));
-                // Without spec.image, the cluster still matches its spec.
-                let is_degraded = status
-                    .condition(Degraded)
-                    .is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE);
-                let degraded = (cluster.is_image_specified && !is_degraded)
-                    .then(|| (Degraded, ConditionState::yes(held.reason, &held.message)));
-                degraded.into_iter().chain([(UpgradeHeld, held)]).collect()
-            }
-            Self::NeedsConsent(version) => {
-                let message = format!(
-                    "no client is served, and the data is unchanged. To keep its version, name an \
-                     IMAGE of release {}: `{}`. {}",
-                    BASELINE.oldest_release(),
-                    patch_command(cluster, "image", "IMAGE"),
-                    Case::OldClusterVersion(*version).describe(cluster)
-                );
-                let all = [
-                    (UpgradeHeld, true),
-                    (Degraded, true),
-                    (Available, false),
-                    (Progressing, false),
-                ];
-                let reason = reason::OLD_CLUSTER_VERSION;
-                Vec::from(all.map(|(of, is_true)| {
-                    (of, ConditionState { is_true, reason, message: message.clone() })
-                }))
-            }
+            Self::Held(cases) => held(cases, cluster, &status),
+            Self::NeedsConsent(version) => unserved(*version, cluster),
             Self::Finalizing => {
                 let message = format!("the image changes after the migration, {progress}");
                 vec![(Progressing, migrating(&message))]
@@ -130,6 +95,47 @@ impl Verdict {
         }
         summarize(status, before, now)
     }
+}
+
+/// The conditions of a cluster that keeps its image until these cases are decided.
+fn held(
+    cases: &[Case],
+    cluster: &ValidCluster,
+    status: &KvClusterStatus,
+) -> Vec<(ConditionType, ConditionState)> {
+    let Some(first) = cases.first() else { return Vec::new() };
+    let image = cluster.spec.image.as_deref().unwrap_or_default();
+    let keep = patch_command(cluster, "image", image);
+    let mut parts =
+        vec![format!("the cluster keeps its image until you decide. To stay on it: `{keep}`")];
+    parts.extend(cases.iter().map(|case| case.describe(cluster)));
+    let held = ConditionState::yes(first.reason(), parts.join(". "));
+    // Without spec.image, the cluster still matches its spec.
+    let is_degraded = status
+        .condition(Degraded)
+        .is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE);
+    let degraded = (cluster.is_image_specified && !is_degraded)
+        .then(|| (Degraded, ConditionState::yes(held.reason, &held.message)));
+    degraded.into_iter().chain([(UpgradeHeld, held)]).collect()
+}
+
+/// The conditions of a cluster that runs this release on data of an older version.
+fn unserved(
+    version: ClusterVersion,
+    cluster: &ValidCluster,
+) -> Vec<(ConditionType, ConditionState)> {
+    let message = format!(
+        "no client is served, and the data is unchanged. To keep its version, name an \
+                     IMAGE of release {}: `{}`. {}",
+        BASELINE.oldest_release(),
+        patch_command(cluster, "image", "IMAGE"),
+        Case::OldClusterVersion(version).describe(cluster)
+    );
+    let all = [(UpgradeHeld, true), (Degraded, true), (Available, false), (Progressing, false)];
+    let reason = reason::OLD_CLUSTER_VERSION;
+    Vec::from(
+        all.map(|(of, is_true)| (of, ConditionState { is_true, reason, message: message.clone() })),
+    )
 }
 
 /// Continues a sentence about the migration.

@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use rebalance::ShardVersions;
 use serde_json::json;
 
-use super::secrets::{Format, SecretFile};
 use super::*;
 use crate::build::workloads;
 use crate::observed::ObservedStatefulSet;
 use crate::status::Pending;
 use crate::tests::{Case as State, at, stable_cluster};
 use crate::upgrade::{stored_record, stored_window};
+use crate::verdict::{Format, SecretFile};
 use crate::{events, hibernation};
 
 const V0_4: ClusterVersion = ClusterVersion::V0_4;
@@ -22,6 +22,8 @@ const V0_5: ClusterVersion = ClusterVersion::V0_5;
 const N_PODS: i32 = 2;
 /// More reconciles than any upgrade needs.
 const MAX_ROUNDS: usize = 12;
+/// The images and cluster versions that upgrades start from.
+const STARTS: [(&str, ClusterVersion); 3] = [("0.4.0", V0_4), ("0.5.0", V0_4), ("0.5.0", V0_5)];
 
 fn supported_by(image: &str) -> ClusterVersion {
     match image {
@@ -342,7 +344,7 @@ proptest! {
 
     #[test]
     fn no_history_upgrades_without_a_decision_or_fails_to_finish(
-        (image, version) in prop::sample::select(vec![("0.4.0", V0_4), ("0.5.0", V0_4), ("0.5.0", V0_5)]),
+        (image, version) in prop::sample::select(&STARTS[..]),
         events in prop::collection::vec(event(), 0..40),
     ) {
         let mut world = World::new(image, version);
@@ -361,12 +363,15 @@ proptest! {
             prop_assert!(world.image() == "new" || !was_new, "the image was reverted");
             if world.image() == "new" && !was_new {
                 prop_assert!(!world.has_bad_secret);
-                prop_assert!(version == V0_5 || has_consent && world.state.observed.pods.is_empty());
+                let has_stopped = world.state.observed.pods.is_empty();
+                prop_assert!(version == V0_5 || has_consent && has_stopped);
             }
         }
         world.has_bad_secret = false;
-        (world.state.cluster.pinned_version, world.state.cluster.spec.hibernated) = (Some(V0_5), None);
+        world.state.cluster.pinned_version = Some(V0_5);
+        world.state.cluster.spec.hibernated = None;
         prop_assert_eq!(world.settle().pop(), Some(Verdict::Proceed));
-        prop_assert_eq!((world.image(), world.version(), world.set().replicas), ("new", V0_5, N_PODS));
+        prop_assert_eq!((world.image(), world.version()), ("new", V0_5));
+        prop_assert_eq!(world.set().replicas, N_PODS);
     }
 }

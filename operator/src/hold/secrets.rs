@@ -10,19 +10,10 @@ use crate::build::jobs::{CA_CERTIFICATE, ENCRYPTION_KEY};
 use crate::build::{PASSWORD, TOKEN, USERS};
 use crate::security::{Data, check_text};
 use crate::validate::ValidCluster;
+use crate::verdict::{Format, SecretFile, UnreadableSecret};
 
 /// The length of a backup key of raw bytes, which may be followed by a line break.
 const RAW_KEY_BYTES: RangeInclusive<usize> = 32..=34;
-
-/// What a key of a Secret holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    Token,
-    Password,
-    Users,
-    Pem,
-    BackupKey,
-}
 
 impl Format {
     /// The error is a message for the user, which does not quote the contents.
@@ -35,22 +26,6 @@ impl Format {
             Self::Pem | Self::BackupKey => check_text(bytes),
         }
     }
-}
-
-/// One key of a Secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SecretFile {
-    pub(crate) secret: String,
-    pub(crate) key: &'static str,
-    pub(crate) format: Format,
-}
-
-/// A file that this release rejects.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnreadableSecret {
-    pub(crate) file: SecretFile,
-    /// The cause, as a message for the user.
-    pub(crate) why: String,
 }
 
 /// The files of a cluster whose contents a user may have written.
