@@ -191,20 +191,7 @@ pub(crate) fn between(
     }
     match changed(ConditionType::Degraded) {
         Some((_, true, new)) => {
-            let action = match &*new.reason {
-                // The other conditions already publish events for these.
-                reason::SERVERS_UNAVAILABLE
-                | reason::ROUTERS_UNAVAILABLE
-                | reason::INVALID_SECRET
-                | reason::TLS_FIELD_MISSING
-                | reason::OUTDATED_PODS
-                | reason::SHARED_MACHINE => None,
-                reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
-                reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
-                reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => Some("Restore"),
-                reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
-                _ => Some("Reconcile"),
-            };
+            let action = action_of_degradation(&new.reason);
             events.extend(action.map(|action| warning(&new.reason, action, &new.message)));
         }
         Some((true, false, _)) => {
@@ -217,9 +204,11 @@ pub(crate) fn between(
             events.push(warning(&new.reason, action, &new.message));
         }
     }
-    for (of, action) in
-        [(ConditionType::StartedEmpty, "Bootstrap"), (ConditionType::SettingsErased, "Upgrade")]
-    {
+    for (of, action) in [
+        (ConditionType::StartedEmpty, "Bootstrap"),
+        (ConditionType::SettingsErased, "Upgrade"),
+        (ConditionType::UpgradeHeld, "Upgrade"),
+    ] {
         if let Some((_, true, new)) = changed(of) {
             events.push(warning(&new.reason, action, &new.message));
         }
@@ -240,10 +229,31 @@ pub(crate) fn between(
     events
 }
 
+/// The action of the event for this reason of `Degraded`, unless it needs no event.
+fn action_of_degradation(cause: &str) -> Option<&'static str> {
+    match cause {
+        // The other conditions already publish events for these.
+        reason::SERVERS_UNAVAILABLE
+        | reason::ROUTERS_UNAVAILABLE
+        | reason::INVALID_SECRET
+        | reason::OLD_CLUSTER_VERSION
+        | reason::UNREADABLE_SECRET
+        | reason::SHARED_MACHINE => None,
+        reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
+        reason::COPIES_MISSING | reason::VOLUME_UNREACHABLE => Some("Heal"),
+        reason::RESTORE_BLOCKED | reason::RESTORE_FAILED => Some("Restore"),
+        reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
+        _ => Some("Reconcile"),
+    }
+}
+
 /// Returns an event if an upgrade has reached a stage that users should know of.
 fn of_upgrade(before: &KvClusterStatus, after: &KvClusterStatus) -> Option<Event> {
     let stage = stage_of(after).filter(|stage| stage.is_news_after(stage_of(before)))?;
     let reason = match stage {
+        // The condition `UpgradeHeld` has an event with the commands.
+        UpgradeStage::NeedsConsent => return None,
+        UpgradeStage::Migrating => reason::MIGRATING,
         UpgradeStage::Open => "RollbackWindowOpen",
         UpgradeStage::Closing => "RollbackWindowClosing",
         UpgradeStage::Finalized => "UpgradeFinalized",

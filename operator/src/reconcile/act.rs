@@ -163,7 +163,7 @@ impl Reconcile<'_> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use std::sync::{Arc, Mutex};
 
     use kube::runtime::events::Recorder;
@@ -177,7 +177,7 @@ pub(super) mod tests {
     use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};
 
-    pub(in crate::reconcile) fn context(client: kube::Client) -> Context {
+    fn context(client: kube::Client) -> Context {
         let (image, namespaces, identity, own_namespace) = Default::default();
         let http_address = ([127, 0, 0, 1], 0).into();
         Context {
