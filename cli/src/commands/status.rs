@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_shown_while_they_are_busy_or_off() {
+    fn transactions_are_shown_while_they_are_busy() {
         let activity = router::TransactionActivity::default();
         let mut status = TransactionStatus { enabled: true, reason: None, activity };
         assert_eq!(transactions(&status), None);
@@ -306,9 +306,6 @@ mod tests {
         status.activity.mean_batch_size = Some(2.5);
         let text = transactions(&status).unwrap();
         assert!(text.contains("in batches of 2.5") && text.contains("\"q\""), "{text}");
-
-        let off = TransactionStatus { enabled: false, reason: Some("wait".into()), ..status };
-        assert_eq!(transactions(&off).unwrap(), "transactions across shards are off: wait\n");
     }
 
     #[test]

@@ -246,7 +246,7 @@ impl Executor {
         }
         let keys = keys.as_slice();
         self.check_keys(session, invocation.context.database, command, spec, keys)?;
-        let limits = self.limits_of(session, spec.id, command);
+        let limits = self.limits_of(session, spec, command);
         // Such a write may remove what it returns, as GETDEL does.
         let returns_data = spec.kind == Kind::Write && !spec.has_short_reply(command);
         let effects =

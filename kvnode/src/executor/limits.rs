@@ -77,10 +77,7 @@ impl ExecutorLimits {
 
     /// The limits of the request that is running in `session`.
     #[inline]
-    pub(crate) fn for_session(
-        &self,
-        session: &Session,
-    ) -> runner::Limits {
+    pub(crate) fn for_session(&self, session: &Session) -> runner::Limits {
         let documents = match self.documents {
             Some(documents) if session.is_router => documents,
             _ if session.has_documents() => DatabaseSet::ALL,

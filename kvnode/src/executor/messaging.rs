@@ -15,6 +15,7 @@ use resp::redis::{Awaited, Namespace, Reply, Subscriptions};
 use ring::RingRange;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, Request, point_of};
+use router_protocol::{RangeRefusal, RequestContext};
 use runner::Limits;
 use shell::clock::since_boot;
 use store::{BatchNo, ReadMode, RecordKey, Writer};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use commands::Session;
-use resp::commands::Id;
+use resp::commands::{CommandSpec, Id, Kind};
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
 use shard_api::value_limit::{MAX_BYTES, lowest};
 
@@ -53,8 +53,17 @@ impl Executor {
     /// The limits of a single command. A router passes on a value over the current limit only to
     /// restore it.
     #[inline]
-    pub(super) fn limits_of(&self, session: &Session, id: Id, command: &Command) -> runner::Limits {
+    pub(super) fn limits_of(
+        &self,
+        session: &Session,
+        spec: &CommandSpec,
+        command: &Command,
+    ) -> runner::Limits {
         let mut limits = self.limits.for_session(session);
+        if session.is_reply_limit_assumed && spec.kind == Kind::Read {
+            limits.max_reply_bytes = self.limits.max_reply_bytes;
+        }
+        let id = spec.id;
         if matches!(id, Id::Set | Id::Restore | Id::RingkvLoad)
             && session.is_router
             && self.adaptive_limit.is_some()

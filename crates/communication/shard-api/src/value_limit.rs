@@ -14,7 +14,7 @@ pub fn within(n_bytes: usize) -> usize {
     (n_bytes / MIB * MIB).clamp(MIN_BYTES, MAX_BYTES)
 }
 
-/// The limit that suits all these processes, in bytes. Earlier releases report `None`.
+/// The limit that suits all these processes, in bytes. One that reports none gets the lowest.
 pub fn lowest(reported: impl IntoIterator<Item = Option<usize>>) -> usize {
     reported.into_iter().map(|limit| limit.map_or(MIN_BYTES, within)).min().unwrap_or(MAX_BYTES)
 }

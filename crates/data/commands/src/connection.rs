@@ -10,7 +10,7 @@ use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
-use router_protocol::{Header, RequestContext};
+use router_protocol::{Header, Hello, RequestContext};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
 /// in which a command waits for a lock takes one.
@@ -25,6 +25,9 @@ pub struct Session {
     pub is_router: bool,
     /// The largest reply that the router can pass on, in bytes. Other peers have no such limit.
     pub max_reply_bytes: usize,
+    /// Whether that is only the least that the router accepts, which protects writes. Reads are then
+    /// left to the router.
+    pub is_reply_limit_assumed: bool,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
@@ -49,6 +52,7 @@ impl Session {
             client,
             is_router: false,
             max_reply_bytes: usize::MAX,
+            is_reply_limit_assumed: false,
             receipts: None,
             n_requests: 0,
             request_number: 0,
@@ -91,9 +95,10 @@ impl Session {
     }
 
     /// Marks the peer as an authenticated router of this cluster.
-    pub fn authenticate_router(&mut self, max_reply_bytes: usize) {
+    pub fn authenticate_router(&mut self, hello: &Hello<'_>) {
         self.client.unlock();
-        self.max_reply_bytes = max_reply_bytes;
+        self.max_reply_bytes = hello.reply_limit();
+        self.is_reply_limit_assumed = hello.max_reply_bytes.is_none();
         self.is_router = true;
     }
 

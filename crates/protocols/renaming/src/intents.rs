@@ -62,9 +62,8 @@ pub enum Content {
 pub struct CurrentRecord {
     /// The record; `None` if the key is missing.
     pub record: Option<Content>,
-    /// The record's version, or 0 if versions can change without a write. [`Step::Delete`] keeps a
-    /// key whose version has changed since it was locked. That can happen during an upgrade,
-    /// because a shard on an earlier release ignores the lock and accepts writes.
+    /// The record's version. [`Step::Delete`] keeps a key whose version has changed since it was
+    /// locked, because release 0.1.0 ignored the lock and may have stored a later write.
     pub version: u64,
 }
 

@@ -8,10 +8,10 @@
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
+use resp::Command;
 use resp::redis::{MAX_SCRIPT_BYTES, ScriptCache, ScriptSource, Sha, mentions_publish};
-use resp::{Command, Limits};
 
-use super::{WRAPPER_ARGUMENTS, parse_number};
+use super::parse_number;
 
 /// The sizes of the scripts that are replaced. Shorter ones are cheaper to send than to replace,
 /// and longer ones cannot run.
@@ -26,7 +26,7 @@ pub fn abbreviate(frame: &Bytes, mut digest_of: impl FnMut(&[u8]) -> Option<Sha>
     let may_be_overtaken = positions.iter().any(|position| has_no_keys(&request, *position))
         && mentions_publish(frame);
     let is_ambiguous = positions.iter().any(|at| request.arg(*at).is_some_and(resembles_digest));
-    if positions.is_empty() || may_be_overtaken || is_ambiguous || is_too_long(&request) {
+    if positions.is_empty() || may_be_overtaken || is_ambiguous {
         return None;
     }
     let digests = positions.into_iter().filter_map(|at| Some((at, digest_of(request.arg(at)?)?)));
@@ -48,7 +48,7 @@ pub fn expand_call(frame: &Bytes, source: &ScriptSource) -> Option<Bytes> {
 pub fn abbreviate_call(frame: &Bytes, source: &ScriptSource) -> Option<Bytes> {
     let call = Command::from_frame(frame)?;
     let may_be_overtaken = has_no_keys(&call, 1) && (source.may_publish || mentions_publish(frame));
-    (!may_be_overtaken && !is_too_long(&call)).then(|| as_eval(&call, &source.sha))
+    (!may_be_overtaken).then(|| as_eval(&call, &source.sha))
 }
 
 /// Turns an EVALSHA or `EVALSHA_RO` into an EVAL or `EVAL_RO` of `script`.
@@ -64,11 +64,6 @@ fn has_no_keys(request: &Command, script_position: usize) -> bool {
 
 const fn resembles_digest(script: &[u8]) -> bool {
     script.len() == size_of::<Sha>()
-}
-
-/// Whether the wrappers for an older shard would not fit.
-fn is_too_long(request: &Command) -> bool {
-    2 * WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args
 }
 
 /// Finds the digests and the scripts of [`SCRIPT_BYTES`] in a command or an [`exec`](super::exec).

@@ -15,11 +15,13 @@ use resp::commands::{Id, Kind, lookup};
 use resp::redis::{OwnDatabases, parse_integer};
 use ring::{DatabaseSet, Point};
 
-use crate::{Header, RequestContext, WRAPPER_ARGUMENTS, exec, parse_exec, parse_number};
+use crate::{Header, RequestContext, exec, parse_exec, parse_number};
 
 /// An empty array.
 pub const INDEPENDENT: &[u8] = b"*0\r\n";
 
+/// How many arguments a wrapper adds.
+const WRAPPER_ARGUMENTS: usize = 2;
 /// The position of a mark that follows the message of a PUBLISH or SPUBLISH.
 const AFTER_MESSAGE: usize = 3;
 /// Ends the mark of a user with private channels.

@@ -44,9 +44,6 @@ pub use context::RequestContext;
 pub use handshake::{Hello, Welcome};
 pub use header::{HEADER_BYTES, Header, read_header};
 
-/// How many arguments a wrapper of the [`legacy`] encoding adds.
-const WRAPPER_ARGUMENTS: usize = 2;
-
 /// A push message announcing that the shard is shutting down. The router must send nothing more on
 /// this connection, and closes it after receiving the outstanding replies.
 pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";

@@ -48,7 +48,7 @@ impl Executor {
             );
             return Err(text.into());
         }
-        session.authenticate_router(hello.reply_limit());
+        session.authenticate_router(&hello);
         self.add_router_limit(session.client.id(), Some(hello.max_value_bytes));
         let welcome = Welcome {
             replies_after_fsync: self.data.writer.store().durability() == Durability::Always,

@@ -151,3 +151,15 @@ fn commands_are_held_without_a_lease() {
         "a command that arrives after the confirmation must wait for another one"
     );
 }
+
+#[test]
+fn a_router_that_states_no_reply_limit_still_gets_long_replies_to_reads() {
+    let mut fixture = Fixture::new();
+    fixture.call(&format!("RPUSH list {0} {0}", "x".repeat(100)));
+    fixture.router.max_reply_bytes = 50;
+    assert!(fixture.call_as_router("LRANGE list 0 -1").contains("over the limit"));
+    fixture.router.is_reply_limit_assumed = true;
+    assert!(fixture.call_as_router("LRANGE list 0 -1").ends_with("x\"]"));
+    assert!(fixture.call_as_router("LPOP list 2").contains("over the limit"));
+    assert_eq!(fixture.call("LLEN list"), "2");
+}

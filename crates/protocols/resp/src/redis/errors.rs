@@ -77,8 +77,6 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("ERR this port requires TLS", ErrorKind::TlsRequired),
     ("ERR this cluster requires TLS", ErrorKind::TlsRequired),
     ("ERR unknown command", ErrorKind::UnknownCommand),
-    // A shard's reply if it does not know the command that RINGKV.IN wraps.
-    ("ERR RINGKV.IN ", ErrorKind::UnknownCommand),
     (NOT_AN_INTEGER, ErrorKind::InvalidArgument),
     (SYNTAX_ERROR, ErrorKind::InvalidArgument),
     ("ERR invalid expire time", ErrorKind::InvalidArgument),
