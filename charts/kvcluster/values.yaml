@@ -192,7 +192,8 @@ router:
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
   discovery: null
   # Lets users who are confined to databases share pub/sub channels only with those who have the
-  # same databases. Defaults to true.
+  # same databases. Unless this is false, they cannot log in before cluster version 0.5. Defaults to
+  # true.
   privateChannels: null
   # Execution time from which a command enters the slow log, in microseconds. 0 logs every command,
   # and -1 none. Defaults to 10000.

@@ -88,7 +88,8 @@ pub struct RouterSettings {
     #[schemars(schema_with = "schemas::without_descriptions::<Discovery>")]
     pub discovery: Option<Discovery>,
     /// Lets users who are confined to databases share pub/sub channels only with those who have the
-    /// same databases. Defaults to true.
+    /// same databases. Unless this is false, they cannot log in before cluster version 0.5.
+    /// Defaults to true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private_channels: Option<bool>,
     /// Execution time from which a command enters the slow log, in microseconds. 0 logs every
