@@ -97,8 +97,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// Parses a request for the database of `context`, whichever one `hash` has selected. An invalid
-    /// request has no keys, and gets its error as its reply.
+    /// Parses a request for the database of `context`, whichever one `hash` has selected. An
+    /// invalid request has no keys, and gets its error as its reply.
     pub fn new(context: RequestContext, hash: KeyHash, body: Body, limits: Limits) -> Self {
         let hash = KeyHash { database: context.database, ..hash };
         let watched_key = |WatchedKey { key, database, .. }: &WatchedKey| {

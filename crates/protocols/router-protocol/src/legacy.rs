@@ -104,8 +104,8 @@ fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {
 /// subcommand of PUBSUB. A message to a private channel gets them as a further argument, which
 /// routers accept from no client. Returns `None` if the command can be sent as it is.
 ///
-/// A mark that the client has sent gets a second one, which makes the argument invalid. Before cluster
-/// version 0.6, the steps of a transaction and forwarded requests carry marks too.
+/// A mark that the client has sent gets a second one, which makes the argument invalid. Before
+/// cluster version 0.6, the steps of a transaction and forwarded requests carry marks too.
 pub fn mark(command: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
     let position = mark_position(command)?;
     if position == AFTER_MESSAGE {

@@ -112,9 +112,10 @@ proptest! {
             Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes, options };
         check_request(Request::Lock(lock.clone()));
         let candidate = Candidate { worker: WorkerId(1), since_micros: Some(2), is_willing: true };
-        let options = LockOptions { shared, candidate: Some(candidate), is_tentative: false, is_no_touch: false };
+        let options = LockOptions { shared, candidate: Some(candidate), ..LockOptions::default() };
         check_request(Request::Lock(Lock { options: options.clone(), ..lock.clone() }));
-        let request = Request::Lock(Lock { options: LockOptions { is_no_touch: true, ..options }, ..lock });
+        let options = LockOptions { is_no_touch: true, ..options };
+        let request = Request::Lock(Lock { options, ..lock });
         prop_assert_eq!(Request::decode(&payload(&request)), Some((TransactionId(7), request)));
     }
 
