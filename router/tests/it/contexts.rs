@@ -178,6 +178,7 @@ fn a_request_counts_once_in_the_load_of_its_user() {
                 value.expect("a sample").to_owned()
             })
         };
+        until("the worker has reported its count", || load(&case.origin)[0] != "0");
         let [n_commands, seconds] = load(&case.origin);
         assert_eq!(n_commands, "1");
         assert_eq!(case.cluster.nominees.each_ref().map(load), [["0", "0.0"]; 4]);
