@@ -56,7 +56,7 @@ impl RouterState {
             user_clients: UserClients::default(),
             reserved_clients: UserClients::default(),
             refusal_log: Mutex::default(),
-            settings: Settings::new(config.options.slowlog_log_slower_than.into()),
+            settings: Settings::new(config.options.slowlog_log_slower_than),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
         })

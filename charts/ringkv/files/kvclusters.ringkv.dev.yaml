@@ -340,8 +340,8 @@ spec:
                     type: object
                   schedule:
                     description: |-
-                      When to back up, in cron format, such as `0 3 * * *`. From cluster version 0.5 on, it may be
-                      omitted if `continuous` is set. Ordinary backups then run only on request.
+                      When to back up, in cron format, such as `0 3 * * *`. It may be omitted if `continuous` is
+                      set. Ordinary backups then run only on request.
                     maxLength: 128
                     nullable: true
                     type: string
@@ -425,18 +425,18 @@ spec:
                     !self.location.matches('^(s3|gs|az)://')
               clusterVersion:
                 description: |-
-                  Pins the cluster version, which decides the stored formats. With "0.3" or "0.4", you can
-                  roll back to release 0.3.0 or 0.4.0; "0.5" finalizes an upgrade once it is rolled out. If
-                  unset, an upgrade is finalized after seven days of healthy running. The version never
-                  decreases.
+                  Pins the cluster version, which decides the stored formats. With "0.5", you can roll back to
+                  release 0.5.0; "0.6" finalizes an upgrade once it is rolled out. If unset, an upgrade is
+                  finalized after seven days of healthy running. A cluster below version 0.5 keeps its image
+                  until this is "0.5" or later. The version never decreases.
                 maxLength: 16
                 nullable: true
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    clusterVersion must be "0.3", "0.4" or "0.5"; omit it to finalize an upgrade
-                    after seven days
-                  rule: self in ['0.3', '0.4', '0.5']
+                    clusterVersion must be "0.5" or "0.6"; omit it to finalize an upgrade after
+                    seven days
+                  rule: self in ['0.3', '0.4', '0.5', '0.6']
               colocatedDatabases:
                 description: |-
                   Numbers of the databases whose keys all stay on one shard, which speeds up commands and
@@ -523,9 +523,7 @@ spec:
                 type: object
               hashTags:
                 default: false
-                description: |-
-                  Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
-                  always have hash tags. This cannot be undone.
+                description: Has no effect. Every cluster that serves clients has hash tags.
                 type: boolean
               hibernated:
                 description: |-
@@ -542,7 +540,7 @@ spec:
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    image must be a reference such as registry.example.com/ringkv:0.3.0, without
+                    image must be a reference such as registry.example.com/ringkv:0.5.0, without
                     spaces or https://; omit it to use the operator's own image
                   rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')
               imagePullPolicy:
@@ -575,8 +573,8 @@ spec:
                     one.name == secret.name))
               limits:
                 description: |-
-                  Limits that keep one application from crowding out the others. They need cluster version
-                  0.5. A change restarts the routers.
+                  Limits that keep one application from crowding out the others. A change restarts the
+                  routers.
                 nullable: true
                 properties:
                   databases:
@@ -3042,9 +3040,9 @@ spec:
                     nullable: true
                     type: integer
                   metricsUserNames:
-                    description: |-
-                      Exports figures for each user on /metrics, which shows their names without a login. Defaults
-                      to false.
+                    description: >-
+                      Export figures for each user on /metrics, which shows their names without a
+                      login. Defaults to false.
                     nullable: true
                     type: boolean
                   nodeSelector:
@@ -3068,9 +3066,7 @@ spec:
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   pipelineOrder:
-                    description: |-
-                      With strict, the default, a connection's commands take effect in the order sent, also across
-                      shards. With per-key, which is faster, that holds only for commands on the same key.
+                    description: "Which pipelined commands take effect in the order sent: strict (all) or per-key (those on the same key, which is faster). Defaults to strict."
                     enum:
                     - strict
                     - per-key
@@ -3086,10 +3082,9 @@ spec:
                         priorityclass; omit it to use the default
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   privateChannels:
-                    description: |-
-                      Lets users who are confined to databases share pub/sub channels only with those who have the
-                      same databases. Unless this is false, they cannot log in before cluster version 0.5.
-                      Defaults to true.
+                    description: >-
+                      Let users who are confined to databases share pub/sub channels only with those
+                      who have the same databases. Defaults to true.
                     nullable: true
                     type: boolean
                   replicas:
@@ -3355,17 +3350,17 @@ spec:
                         has(self.loadBalancerClass) == has(oldSelf.loadBalancerClass) && (!has(self.loadBalancerClass)
                         || self.loadBalancerClass == oldSelf.loadBalancerClass)
                   slowlogLogSlowerThan:
-                    description: |-
-                      Execution time from which a command enters the slow log, in microseconds. 0 logs every
-                      command, and -1 none. Defaults to 10000.
+                    description: >-
+                      Execution time in microseconds from which a command enters the slow log; 0 logs
+                      every command, and -1 none. Defaults to 10000.
                     format: int64
                     minimum: -1.0
                     nullable: true
                     type: integer
                   splitMultiKey:
-                    description: |-
-                      Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards.
-                      That is faster and suits caches, but is not atomic. Defaults to false.
+                    description: >-
+                      Split MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among
+                      the shards, which is faster but not atomic. Defaults to false.
                     nullable: true
                     type: boolean
                   threads:
@@ -4153,7 +4148,7 @@ spec:
                   `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
                   `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
                   and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled,
-                  SettingsErased and StartedEmpty are present only while they are true.
+                  SettingsErased, StartedEmpty and UpgradeHeld are present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -4421,7 +4416,7 @@ spec:
                 nullable: true
                 properties:
                   current:
-                    description: The cluster version, such as `0.3`.
+                    description: The cluster version, such as `0.5`.
                     type: string
                   healthySeconds:
                     description: |-
@@ -4436,7 +4431,7 @@ spec:
                     description: What the stage means, and what you can do.
                     type: string
                   oldestRelease:
-                    description: The oldest release that can run the cluster, such as `0.3.0`.
+                    description: The oldest release that can run the cluster, such as `0.5.0`.
                     type: string
                   pinned:
                     description: Whether the version was pinned during that time.
@@ -4451,7 +4446,7 @@ spec:
                   stage:
                     description: |-
                       The stage of the upgrade: `AwaitingRollout`, `Open`, `Closing`, `Finalizing`, `Finalized`,
-                      `Pinned`, `LongPinned`, `PinIgnored` or `NeedsHashTags`.
+                      `Pinned`, `LongPinned`, `PinIgnored`, `NeedsConsent` or `Migrating`.
                     type: string
                 required:
                 - current
@@ -4531,21 +4526,6 @@ spec:
         - fieldPath: .spec.tls.clients.clientCaSecret
           message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
-        - fieldPath: .spec.clusterVersion
-          message: "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\""
-          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || has(spec.networkPolicy.enabled) && !spec.networkPolicy.enabled) || has(spec.router) && has(spec.router.service) && (has(spec.router.service.loadBalancerClass) || has(spec.router.service.loadBalancerSourceRanges) && size(spec.router.service.loadBalancerSourceRanges) > 0 || has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != [false, true] || (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 15)"
-        - fieldPath: .spec.backup.schedule
-          message: "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting clusterVersion to \"0.5\""
-          rule: "!has(self.spec.backup) || has(self.spec.backup.schedule) || !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])"
-        - fieldPath: .spec.backup.schedule
-          message: "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting clusterVersion to \"0.5\""
-          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.backup) && !has(spec.backup.schedule)) != [false, true] || has(self.spec.clusterVersion) || !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 16"
-        - fieldPath: .spec.clusterVersion
-          message: "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the upgrade by setting clusterVersion to \"0.5\""
-          rule: "!(has(self.spec.limits) || has(self.spec.router) && has(self.spec.router.privateChannels) && self.spec.router.privateChannels) || !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])"
-        - fieldPath: .spec.clusterVersion
-          message: "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the upgrade by setting clusterVersion to \"0.5\""
-          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.limits) || has(spec.router) && has(spec.router.privateChannels) && spec.router.privateChannels) != [false, true] || has(self.spec.clusterVersion) || !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 16"
         - fieldPath: .spec.storage.class
           message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
           rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"

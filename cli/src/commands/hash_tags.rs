@@ -25,7 +25,7 @@ Examples:
   ringkv hash-tags
   ringkv hash-tags --no-wait && ringkv status
 
-A cluster that was created without hash tags gets them when it is upgraded, before it serves clients.";
+A cluster that was created without hash tags gets them in an upgrade, before it serves clients.";
 
 pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
     block_on(async {

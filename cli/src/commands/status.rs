@@ -29,8 +29,8 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// databases, colocated_databases, standalone_databases, json_documents, json_databases, eviction_policies,
-    /// balance, version, hot_keys, large_keys, problems, router and users
+    /// databases, colocated_databases, standalone_databases, json_documents, json_databases,
+    /// eviction_policies, balance, version, hot_keys, large_keys, problems, router and users
     #[arg(long)]
     json: bool,
 }

@@ -22,10 +22,7 @@ pub(crate) fn supplied_names(spec: &KvClusterSpec) -> BTreeSet<&String> {
 
 /// Checks that a file has an encoding that this release reads. The error is a message for the user.
 pub(crate) fn check_text(bytes: &[u8]) -> Result<(), String> {
-    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-    let is_utf8 = str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0'));
-    let why = "it is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8 text";
-    (is_utf8 || is_utf16).then_some(()).ok_or_else(|| why.to_owned())
+    shell::text::decode(bytes).map(drop).map_err(|error| error.to_string())
 }
 
 /// A Secret that a field of the spec names. The errors of its methods are messages for the user.

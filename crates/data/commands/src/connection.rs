@@ -25,8 +25,8 @@ pub struct Session {
     pub is_router: bool,
     /// The largest reply that the router can pass on, in bytes. Other peers have no such limit.
     pub max_reply_bytes: usize,
-    /// Whether that is only the least that the router accepts, which protects writes. Reads are then
-    /// left to the router.
+    /// Whether that is only the least that the router accepts, which protects writes. Reads are
+    /// then left to the router.
     pub is_reply_limit_assumed: bool,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,

@@ -1,5 +1,5 @@
-//! Pure. Translates to a [`Header`] the encodings that wrap or modify a command. A router of release
-//! 0.5.0 uses them for the requests that it queues before a connection's handshake.
+//! Pure. Translates to a [`Header`] the encodings that wrap or modify a command. A router of
+//! release 0.5.0 uses them for the requests that it queues before a connection's handshake.
 //!
 //! | Encoding | Carries |
 //! |---|---|

@@ -79,13 +79,13 @@ impl Cluster {
         let eviction = Policies::default().with(&["0=allkeys-lfu".parse().expect("a policy")]);
         let world = World::start_evicting(version, 2, eviction, |_| {});
         world.bypass_proxies();
-        let config = Config {
+        let mut config = Config {
             threads: 1,
             users: Some(UsersFile::open(dir.path().join("users")).expect("valid users")),
-            exports_user_names: true,
             joins_relay: true,
             ..world.config.clone()
         };
+        config.options.metrics_user_names = true;
         let nominees = [(); 4].map(|()| start_router(config.clone()));
         Self { nominees, config, _world: world, _dir: dir }
     }

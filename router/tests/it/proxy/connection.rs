@@ -272,7 +272,7 @@ fn range_with_key(ranges: &RangeSet, command: &Command) -> Option<RingRange> {
     spec.key_positions(command).find_map(|at| ranges.range_of(Point::of(command.arg(at)?)))
 }
 
-/// Shows a request's database, and whether it runs alone or has digests, as text for tests to match.
+/// Shows a request's database, and whether it runs alone or has digests, as text to match.
 fn wrapped(header: &Header, request: &Command) -> Command {
     let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
     let database = header.context.database.to_string();

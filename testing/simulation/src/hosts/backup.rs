@@ -233,7 +233,8 @@ impl Backup {
             Ok(response) if response.status().is_success() => return Ok(Some(response)),
             Ok(response) => {
                 let (status, problem) = (response.status(), response.body());
-                let is_expected = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GONE);
+                let is_expected =
+                    matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GONE);
                 require!(is_expected, NoUnexplainedError, "{method} {url}: {status}: {problem:?}");
                 String::from_utf8_lossy(problem).into_owned()
             }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use net::http::{HttpClient, Security};
 use net::{Sharing, TcpListener, listen};
 use rebalance::{RingStore, RingStoreError};
-use ring::{RingDocument};
+use ring::RingDocument;
 use serde::{Deserialize, Serialize};
 use shard_api::{HostAddresses, PortRequest, ReplicaPorts, RingMembership};
 use tokio::sync::watch;

@@ -10,7 +10,7 @@ use super::{Setting, Target};
 /// The latest change of each setting, for the whole cluster and for each database.
 ///
 /// [`Self::merge`] keeps the later of two changes, so copies agree in whichever order they meet.
-/// In JSON, it is an array of changes. Those of unknown settings are dropped, which bounds its size.
+/// In JSON, it is an array of changes. Those of unknown settings are dropped, to bound its size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Row>", into = "Vec<Row>")]
 pub struct Record(BTreeMap<(&'static str, Option<u8>), Change>);
