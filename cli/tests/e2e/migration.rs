@@ -28,6 +28,9 @@ fn keys_move_to_their_hash_tags_before_any_is_served_and_despite_crashes() -> an
         }
         cluster.launch()?;
         cluster.wait_version("0.1", "Migrating").await?;
+        let is_ready =
+            e2e::http::request(&cluster.http, "GET", "/readyz", "", b"").await?.status == 200;
+        ensure!(!is_ready || cluster.status().await?.hash_tags >= 1.0, "it is ready too early");
         let reply = wait::until("a client is served", SETTLE_TIMEOUT, async || {
             let reply = cluster.client().await?.words("GET plain").await?;
             ensure!(!reply.contains("being migrated"), "{reply}");

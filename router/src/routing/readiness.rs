@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use ring::ClusterVersion;
 use shell::drain::DrainToken;
 
 use crate::routing::table::{Owner, Table};
@@ -37,6 +38,9 @@ impl Readiness {
 
 /// Once ready, a router stays ready: an unreachable shard fails only the commands for its keys.
 fn decide(table: &Table, was_ready: bool, age: Duration) -> Result<(), String> {
+    if table.document.as_ref().is_some_and(|ring| ring.version() < ClusterVersion::BASELINE) {
+        return Err("the cluster has not been migrated yet; see `ringkv status`".to_owned());
+    }
     let knows_some = || !table.claimed().is_empty();
     if was_ready || table.is_complete() || (age >= PARTIAL_AFTER && knows_some()) {
         return Ok(());

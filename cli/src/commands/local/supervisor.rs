@@ -211,9 +211,7 @@ async fn announce(
     loop {
         let status = controller.with_replicas(&controller.coordinator.status());
         let router_ready = router.is_ok("/readyz").await;
-        let version = controller.membership().map(|membership| membership.document.version());
-        let is_migrating = version.is_some_and(|version| version < ClusterVersion::BASELINE);
-        if router_ready && !is_migrating && is_serving(&status) {
+        if router_ready && is_serving(&status) {
             let (fleet, cluster) = (&controller.fleet, controller.fleet.cluster());
             let access = ready::Access {
                 password_file: cluster.password_file,

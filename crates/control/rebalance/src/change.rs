@@ -51,7 +51,12 @@ pub(crate) fn desired_document(
     if let Some(version) = next_version(&next, desired, observed) {
         return next.upgraded_to(version).map(Some).map_err(to_reasons);
     }
-    if document.hash_tags().moving().is_some() || !document.closed_databases.is_empty() {
+    if next.mode() == Mode::Untagged
+        && may_upgrade_to(ClusterVersion::BASELINE, &next, desired, observed)
+    {
+        return next.with_hash_tags().map(Some).map_err(to_reasons);
+    }
+    if next.mode() == Mode::Migrating || !document.closed_databases.is_empty() {
         // Membership changes wait while keys are unavailable, as they would prolong that.
         return Ok((next != *document).then_some(next));
     }
@@ -66,11 +71,7 @@ pub(crate) fn desired_document(
     if !waiting.is_empty() {
         return Err(waiting);
     }
-    let mut next = with_members(next, &desired.members, observed).map_err(to_reasons)?;
-    // The hash tag migration starts only when no other change is pending.
-    if next == *document && may_upgrade_to(ClusterVersion::BASELINE, document, desired, observed) {
-        next = document.with_hash_tags().map_err(to_reasons)?;
-    }
+    let next = with_members(next, &desired.members, observed).map_err(to_reasons)?;
     Ok((next != *document).then_some(next))
 }
 

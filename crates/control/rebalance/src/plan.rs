@@ -344,18 +344,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Advances the hash tag migration in a converged cluster. It covers the ring one part at a
-    /// time. A part that has started is always finished, but the next one starts only if no
-    /// membership change is pending.
+    /// Advances the hash tag migration in a converged cluster, one part of the ring at a time.
     fn migrate_tags(&mut self) {
-        let (document, desired) = (self.input.document, &self.input.desired.members);
+        let document = self.input.document;
         let Some(TagMigration { done, moving }) = document.tag_migration else { return };
-        let has_desired_members = document.members.len() == desired.len()
-            && document.members.iter().all(|member| desired.contains(&member.name));
-        if !moving && !has_desired_members {
-            return;
-        }
-        let next = document.with_tags_migrated(has_desired_members).ok();
+        let next = document.with_tags_migrated().ok();
         if moving {
             self.plan.commit_after_migration = next;
         } else {

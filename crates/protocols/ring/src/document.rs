@@ -228,10 +228,9 @@ impl RingDocument {
     }
 
     /// Returns the next document in the migration to hash tags, marking the part in flight as done.
-    /// The next part starts only if `may_start` is true.
-    pub fn with_tags_migrated(&self, may_start: bool) -> Result<Self, DocumentError> {
+    pub fn with_tags_migrated(&self) -> Result<Self, DocumentError> {
         self.next_with(|next| {
-            next.tag_migration = next.tag_migration.and_then(|done| done.next(may_start));
+            next.tag_migration = next.tag_migration.and_then(TagMigration::next);
             if next.tag_migration.is_none() {
                 next.encode_format(self.version(), Mode::Serving);
             }

@@ -61,13 +61,13 @@ impl HashTags {
 }
 
 impl TagMigration {
-    /// Returns the next step, or `None` after the last. A new part starts only if `may_start`.
-    pub(crate) const fn next(self, may_start: bool) -> Option<Self> {
+    /// Returns the next step, or `None` after the last.
+    pub(crate) const fn next(self) -> Option<Self> {
         let done = self.done + self.moving as u16;
         if done == MIGRATION_PARTS && !self.moving {
             return None;
         }
-        Some(Self { done, moving: may_start && done < MIGRATION_PARTS })
+        Some(Self { done, moving: done < MIGRATION_PARTS })
     }
 
     pub(crate) const fn is_valid(self) -> bool {
@@ -92,11 +92,10 @@ mod tests {
         let key = b"{tag}key";
         let [off, on] = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 3, ..KeyHash::default() }.point(key));
-        let (mut migration, mut moved, mut n_steps) = (TagMigration::default(), 0, 0);
+        let (mut migration, mut moved) = (TagMigration::default(), 0);
         let mut point = off;
-        while let Some(next) = migration.next(n_steps % 3 != 1) {
+        while let Some(next) = migration.next() {
             migration = next;
-            n_steps += 1;
             assert!(migration.is_valid());
             let hash = KeyHash {
                 hash_tags: HashTags::Migrating(migration),

@@ -84,7 +84,7 @@ fn every_older_format_is_migrated_to_the_baseline_and_keeps_its_mode_and_default
 }
 
 #[test]
-fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
+fn new_shards_wait_for_the_end_of_a_hash_tag_migration() {
     let mut world = World::stored_as(|first| in_format(1, first), 3, 9);
     run_until_converged(&mut world, 200);
     assert_eq!(world.document.format, 1, "nothing is migrated without consent");
@@ -110,7 +110,7 @@ fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
         }
     }
     assert_eq!((world.document.hash_tags(), world.document.members.len()), (HashTags::On, 5));
-    assert!(seen.len() == 1 && seen[0] > 0.0 && seen[0] < 0.5, "{seen:?}");
+    assert!(seen.len() == 1 && seen[0] >= 1.0, "{seen:?}");
 }
 
 #[test]

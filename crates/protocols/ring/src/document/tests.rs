@@ -114,7 +114,7 @@ fn hash_tag_migration_proceeds_part_by_part() {
     while document.format != 2 {
         assert_eq!((document.hash_tags() == HashTags::On, document.format), (false, 3));
         assert_eq!(document.upgraded_to(ClusterVersion::NEWEST).unwrap(), document);
-        document = document.with_tags_migrated(true).unwrap();
+        document = document.with_tags_migrated().unwrap();
         n_documents += 1;
     }
     let upgraded = document.upgraded_to(ClusterVersion::NEWEST).unwrap();
@@ -209,7 +209,7 @@ fn invalid_documents_are_rejected() {
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 16 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 17 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");
