@@ -42,7 +42,7 @@ impl Sources<'_> {
         let is_raw_valid = self.cluster.runs_earlier_release();
         let read = |kind| {
             let data = self.stored.get(&kind)?;
-            let raw = || raw_tokens(data.get(TOKEN).filter(|_| is_raw_valid)?);
+            let raw = || raw_tokens(&without_nul(data.get(TOKEN).filter(|_| is_raw_valid)?));
             Some((tokens_in(data).or_else(raw)?, rotation_in(data)))
         };
         let (tokens, rotation) = read(Kind::Token).unwrap_or_else(|| {
@@ -53,7 +53,8 @@ impl Sources<'_> {
         });
         let read = |kind| {
             let data = self.stored.get(&kind)?;
-            let raw = || Secret::new(data.get(PASSWORD).filter(|_| is_raw_valid)?).ok();
+            let raw =
+                || Secret::new(&without_nul(data.get(PASSWORD).filter(|_| is_raw_valid)?)).ok();
             password_in(data).or_else(raw)
         };
         let auth = self.cluster.spec.auth.as_ref();
@@ -121,6 +122,11 @@ impl Credentials {
 
 fn tokens_in(data: &Data) -> Option<Tokens> {
     Tokens::decode(data.get(TOKEN)?).ok()
+}
+
+/// Earlier releases read UTF-16 without a byte order mark. For ASCII, this gives the same value.
+fn without_nul(bytes: &[u8]) -> Vec<u8> {
+    bytes.iter().copied().filter(|byte| *byte != 0).collect()
 }
 
 /// One token on each line, in any encoding.

@@ -73,6 +73,13 @@ fn values_that_are_not_text_stay_while_an_earlier_release_uses_them() {
     let (credentials, events) = sources.recover(random);
     assert_eq!(credentials.tokens.primary.reveal(), b"caf\xe9");
     assert_eq!((&credentials.secrets(stored), events.len()), (stored, 0));
+
+    let utf16 = |key: &str| [(key.to_owned(), b"a\0b\0".to_vec())].into();
+    let stored =
+        &Secrets::from([(Kind::Token, utf16("token")), (Kind::Password, utf16("password"))]);
+    let (credentials, events) = Sources { stored, ..sources }.recover(random);
+    assert_eq!((credentials.tokens.primary.reveal(), events.len()), (&b"ab"[..], 0));
+    assert_eq!(credentials.password.unwrap().reveal(), b"ab");
 }
 
 #[test]
