@@ -115,6 +115,11 @@ impl Cluster {
                     progress.warn(format!(
                         "set {target} to '{text}', as in the source; CONFIG SET changes it{caution}"
                     ));
+                } else if may_change {
+                    progress.warn(format!(
+                        "{target} stays as it is, because the cluster has refused to change it; \
+                         finalize its upgrade, and run CONFIG SET {target} '{text}'{caution}"
+                    ));
                 } else if wanted != setting.off {
                     progress.warn(format!(
                         "{target} stays as it is; for the behavior of the source, run CONFIG SET \
