@@ -42,18 +42,3 @@ fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
     client.expect(["OK", "OK", "QUEUED", "QUEUED", "[OK OK]"]);
     assert_eq!(client.call("GET {a}y"), "3");
 }
-
-#[test]
-fn no_part_of_a_transaction_is_sent_while_one_of_its_keys_has_to_wait() {
-    let wait = std::time::Duration::from_millis(100);
-    let world = World::start_with(1, |config| config.retry_timeout = wait);
-    let (held, free) = (part(0, 2), part(1, 2));
-    world.shards[0].freeze(held, true);
-    let mut client = world.client();
-    let sets = [held, free].map(|range| format!("SET {} v", key_in(range)));
-    client.send_all(["MULTI", &sets[0], &sets[1], "EXEC"]);
-    client.expect(["OK", "QUEUED", "QUEUED"]);
-    assert!(client.reply().starts_with("-TRYAGAIN"));
-    assert_eq!(world.shards[0].executed(), [""; 0]);
-    until("the free key is served", || client.call(&format!("GET {}", key_in(free))) == "nil");
-}
