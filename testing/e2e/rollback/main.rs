@@ -3,6 +3,7 @@
 //! `cargo xtask test --only rollback` provides the binaries.
 
 mod confined_users;
+mod rolling;
 mod settings;
 
 use std::collections::BTreeSet;

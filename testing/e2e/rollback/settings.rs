@@ -64,7 +64,10 @@ async fn require(address: &str, values: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Returns the router's address, and its process, which is killed on drop.
-async fn start_router(program: &Path, cluster: &LocalCluster) -> anyhow::Result<(String, Child)> {
+pub(crate) async fn start_router(
+    program: &Path,
+    cluster: &LocalCluster,
+) -> anyhow::Result<(String, Child)> {
     let address = free_address()?;
     let process = Command::new(program)
         .args(["router", "--threads=2", "--resp", &address, "--http", &free_address()?])

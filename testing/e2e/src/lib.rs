@@ -24,6 +24,7 @@ pub mod process;
 pub mod redis_server;
 pub mod releases;
 pub mod resp;
+pub mod rollout;
 pub mod sequence;
 pub mod shard;
 pub mod soak;
