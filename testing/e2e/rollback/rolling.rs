@@ -22,10 +22,11 @@ fn a_rolling_upgrade_and_its_rollback_fail_no_request() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::prepare(Options::replicated(3).longest_lease())?;
         let rollout = Rollout::prepare(&mut cluster, &old, home.path()).await?;
         cluster.start_with(&[]).await?;
-        let mut history = History::new(0);
-        write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
         let (new_router, process) = start_router(&new, &cluster).await?;
         for (one, other) in [(&cluster.resp, &new_router), (&new_router, &cluster.resp)] {
+            // Each set of clients writes the same values, so it needs a history of its own.
+            let mut history = History::new(0);
+            write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
             let clients = Clients::start(PLAN, one, &history);
             let transfers = Transfers::start(other);
             for program in [&new, &old] {
@@ -38,10 +39,10 @@ fn a_rolling_upgrade_and_its_rollback_fail_no_request() -> anyhow::Result<()> {
             println!("    {} requests", clients.operations());
             clients.stop(&mut history).await?;
             history.require_no_errors()?;
+            read_all(&mut cluster.client().await?, &mut history).await?;
+            history.require_nothing_lost()?;
         }
         drop(process);
-        read_all(&mut cluster.client().await?, &mut history).await?;
-        history.require_nothing_lost()?;
         cluster.stop().await
     })
 }
