@@ -78,9 +78,10 @@ fn older_pods_all_stop_before_the_migration() -> anyhow::Result<()> {
         let mut old_pods = BTreeSet::new();
         for event in watch.stop()? {
             let (name, image) = (pod::name(&event.object).to_owned(), image_of(&event.object));
+            let phase = event.object["status"]["phase"].as_str();
             if image != *older {
                 ensure!(old_pods.is_empty(), "{name} was created beside {old_pods:?}");
-            } else if event.is_deletion {
+            } else if event.is_deletion || matches!(phase, Some("Succeeded" | "Failed")) {
                 old_pods.remove(&name);
             } else {
                 old_pods.insert(name);
