@@ -66,7 +66,7 @@ test("a reader can preview a plan, but only an admin can apply it", () =>
     assert.equal(await apply.count(), 0);
     const { origin } = new URL(cluster.url);
     await shows(page.locator("#plan"), `ringkv scale 4 --url ${origin}`);
-    await shows(page.locator("#backup"), "the data needs release 0.5.0 or later.");
+    await shows(page.locator("#backup"), "the data needs release 0.6.0 or later.");
     await shows(page.locator("#plan"), "--password-file");
     await shows(page.locator("#backup"), `ringkv backup LOCATION --url ${origin}`);
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::inventory::{assignment, expected_keys, scan};
+use e2e::inventory::{assignment, expected_keys, list};
 use e2e::resp::Client;
-use ring::RingDocument;
+use ring::{RangeMap, RingDocument};
 use serde_json::Value;
 
 use crate::workflow::ClusterState;
@@ -62,7 +62,7 @@ impl Data {
     ) -> anyhow::Result<()> {
         for (shard, expected) in owners(cluster, self.values.keys().cloned())? {
             let address = address(cluster, addresses, &shard)?;
-            let found = scan(&address).await?;
+            let found = list(&address, &ranges(cluster)?, &shard).await?;
             ensure!(
                 found == expected,
                 "{shard} has {} unexpected keys and is missing {} of {}",
@@ -86,9 +86,14 @@ fn owners(
     cluster: &Value,
     keys: impl Iterator<Item = String>,
 ) -> anyhow::Result<BTreeMap<String, BTreeSet<String>>> {
+    Ok(expected_keys(&ranges(cluster)?, keys))
+}
+
+/// The shard that owns each range.
+fn ranges(cluster: &Value) -> anyhow::Result<RangeMap<String>> {
     let ring = cluster["status"]["ring"].clone();
     let document: RingDocument = serde_json::from_value(ring).context("no ring document")?;
-    Ok(expected_keys(&assignment(&document)?, keys))
+    assignment(&document)
 }
 
 /// How long to retry a failed write or check. Zero without replication, as no leader can change.

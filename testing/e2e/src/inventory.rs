@@ -143,7 +143,10 @@ pub async fn count(http: &str) -> anyhow::Result<Count> {
 }
 
 /// Lists the keys in the ranges of the shard `name`, with the requests that routers send.
-async fn list(
+///
+/// # Errors
+/// Fails if the shard is unreachable, or refuses one of its ranges.
+pub async fn list(
     resp: &str,
     owners: &RangeMap<String>,
     name: &str,

@@ -45,7 +45,7 @@ pub(super) async fn require_closed(
     for ip in bench.kubelet.addresses(&bench.namespace).values() {
         for address in [RESP_PORT, REPLICA_PORT].map(|port| format!("{ip}:{port}")) {
             attempts.push((address.clone(), ("internal TLS", None, vec![login.as_str()])));
-            attempts.push((address, ("the token", internal.as_ref(), vec!["DBSIZE"])));
+            attempts.push((address, ("the token", internal.as_ref(), vec!["PING"])));
         }
     }
     let mut refusals = Vec::new();
