@@ -3,15 +3,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
 use anyhow::ensure;
-use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary, free_address};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary};
 use e2e::releases::Release;
 use e2e::resp::Client;
 use e2e::{scenario, wait};
 use futures_util::future::try_join_all;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 /// Counts its calls, and returns the error for leaving the user's database.
 const ESCAPE: &str = "redis.call('INCR',KEYS[1]);return(redis.pcall('MOVE',KEYS[1],2).err)";
@@ -57,17 +56,12 @@ fn start_router(
     cluster: &LocalCluster,
     secrets: &Path,
 ) -> anyhow::Result<(String, Child)> {
-    let address = free_address()?;
-    let process = Command::new(program)
-        .args(["router", "--threads=2", "--resp", &address, "--http", &free_address()?])
+    let (address, mut command) = crate::routers::command(program, cluster)?;
+    let process = command
         .args(["--token-file=token", "--users-file=users"])
-        .arg(format!("--coordinator=http://{}", cluster.coordinator))
         // The releases differ in this default.
         .env("RINGKV_PRIVATE_CHANNELS", "false")
         .current_dir(secrets)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
         .spawn()?;
     Ok((address, process))
 }

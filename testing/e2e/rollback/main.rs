@@ -4,6 +4,7 @@
 
 mod confined_users;
 mod rolling;
+mod routers;
 mod settings;
 
 use std::collections::BTreeSet;

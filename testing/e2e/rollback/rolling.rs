@@ -10,7 +10,7 @@ use e2e::rollout::Rollout;
 use e2e::scenario;
 use e2e::transfers::Transfers;
 
-use crate::settings::start_router;
+use crate::routers;
 
 const PLAN: Plan = Plan::registers(2_000, 100);
 
@@ -22,7 +22,7 @@ fn a_rolling_upgrade_and_its_rollback_fail_no_request() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::prepare(Options::replicated(3).longest_lease())?;
         let rollout = Rollout::prepare(&mut cluster, &old, home.path()).await?;
         cluster.start_with(&[]).await?;
-        let (new_router, process) = start_router(&new, &cluster).await?;
+        let (new_router, process) = routers::start(&new, &cluster).await?;
         for (one, other) in [(&cluster.resp, &new_router), (&new_router, &cluster.resp)] {
             // Each set of clients writes the same values, so it needs a history of its own.
             let mut history = History::new(0);

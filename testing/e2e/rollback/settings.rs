@@ -1,14 +1,10 @@
 //! Shell. Routers of two releases change the cluster settings, while the shards are upgraded and
 //! rolled back. After finalization, the record has the last values.
 
-use std::path::Path;
-use std::process::Stdio;
-
-use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary, free_address};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary};
 use e2e::releases::{NEWEST_VERSION, Release};
 use e2e::resp::Client;
 use e2e::{scenario, wait};
-use tokio::process::{Child, Command};
 
 const NAMES: [&str; 4] =
     ["json-documents", "notify-keyspace-events", "standalone-databases", "slowlog-log-slower-than"];
@@ -29,7 +25,7 @@ fn each_release_sees_the_settings_that_the_other_has_changed() -> anyhow::Result
             }
             let mut routers = Vec::new();
             for program in &programs {
-                routers.push(start_router(program, &cluster).await?);
+                routers.push(crate::routers::start(program, &cluster).await?);
             }
             for ((address, _), values) in routers.iter().zip(VALUES) {
                 // The threshold reaches only the routers that have joined the relay by then.
@@ -61,24 +57,4 @@ async fn require(address: &str, values: &[&str]) -> anyhow::Result<()> {
         client.require(&format!("CONFIG GET {name}"), &format!("[{name} {value}]")).await?;
     }
     Ok(())
-}
-
-/// Returns the router's address, and its process, which is killed on drop.
-pub(crate) async fn start_router(
-    program: &Path,
-    cluster: &LocalCluster,
-) -> anyhow::Result<(String, Child)> {
-    let address = free_address()?;
-    let process = Command::new(program)
-        .args(["router", "--threads=2", "--resp", &address, "--http", &free_address()?])
-        .arg(format!("--coordinator=http://{}", cluster.coordinator))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()?;
-    wait::until("the router serves", SETTLE_TIMEOUT, async || {
-        Client::connect(&address).await?.require("EXISTS none", "0").await
-    })
-    .await?;
-    Ok((address, process))
 }
