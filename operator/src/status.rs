@@ -72,6 +72,7 @@ impl View<'_> {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
             operator_version: before.operator_version.clone(),
+            operator_namespace: before.operator_namespace.clone(),
             version: self.observed.upgrade.as_ref().map(version_status),
             replicas: to_i32(self.observed.pods.len()),
             ready_replicas: to_i32(ready),

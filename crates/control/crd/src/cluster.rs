@@ -100,8 +100,8 @@ pub struct KvClusterSpec {
     pub replicas: i32,
     /// Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
     /// survives the loss of a node or a volume and needs three times the disk space. It can be
-    /// changed at any time. If unset, a new cluster gets 1 and an existing cluster keeps its
-    /// current factor.
+    /// changed at any time. If unset, it is 3 while the cluster has at least three pods and volumes
+    /// of at least 1Gi, and 1 otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::REPLICATION_FACTOR)]
     pub copies: Option<i32>,
@@ -182,13 +182,18 @@ pub struct KvClusterSpec {
     /// Settings for the routers, which clients connect to.
     #[serde(default)]
     pub router: RouterSettings,
-    /// Who may connect to the pods. If unset, anyone may connect to the routers.
+    /// Who may connect to the pods. If unset, the namespace's own network policies decide who may
+    /// connect to the routers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicySettings>,
-    /// Requires clients to authenticate with a password (`AUTH`, or an HTTP bearer token). If
-    /// unset, no password is required.
+    /// The password (`AUTH`, or an HTTP bearer token) and the users that clients log in with. If
+    /// unset, the operator generates a password, in the Secret `<name>-auth`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+    /// Lets anyone who can reach the routers read and change all data without logging in. It cannot
+    /// be combined with `auth`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_anonymous: Option<bool>,
     /// Encrypts every connection. With `{}`, the operator issues and renews all certificates. TLS
     /// can be switched on and off without restarting a pod.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -26,6 +26,9 @@ pub struct KvClusterStatus {
     /// The release of the operator that last reconciled the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operator_version: Option<String>,
+    /// The namespace of the operator that manages the cluster. Other operators leave it alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operator_namespace: Option<String>,
     /// The cluster version, and whether an upgrade can still be rolled back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<VersionStatus>,
