@@ -75,7 +75,6 @@ spec:
   replicas: 3
   storage:
     size: 1Gi
-  auth: {}
   tls:
     clients:
       secretName: payments-clients

@@ -1,4 +1,5 @@
-# Three replicas of every shard, so the cluster survives the loss of a node or a volume.
+# Three replicas of every shard, so the cluster survives the loss of a node or a volume. That is
+# the default at this size, but with `copies: 3`, scaling to fewer than three pods is refused.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

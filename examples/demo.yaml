@@ -1,4 +1,5 @@
-# A trial cluster with three shards and small volumes:
+# A trial cluster with three replicated shards and small volumes. Its password is in the Secret
+# demo-auth.
 #
 #   kubectl apply -f examples/demo.yaml
 #   kubectl wait kvcluster/demo --for=condition=Ready --timeout=2m

@@ -1,19 +1,6 @@
-# Requires a password, which the operator generates and stores in the Secret vault-auth:
-#
-#   kubectl get secret vault-auth -o jsonpath='{.data.password}' | base64 --decode
-#
-# Redis clients send it with AUTH, and HTTP clients send it as a bearer token.
-apiVersion: ringkv.dev/v1alpha1
-kind: KvCluster
-metadata:
-  name: vault
-spec:
-  replicas: 3
-  storage:
-    size: 1Gi
-  auth: {}
----
-# To use your own password, store it under the key `password` in a Secret in the same namespace.
+# Without `auth`, the operator generates a password. To use your own, store it under the key
+# `password` in a Secret in the same namespace. Redis clients send it with AUTH, and HTTP clients
+# send it as a bearer token.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -5,7 +5,8 @@ kind: KvCluster
 metadata:
   name: orders
 spec:
-  auth: {}
+  # A Service that leaves the cluster requires TLS.
+  tls: {}
   networkPolicy:
     clients:
       - podSelector:

@@ -95,7 +95,7 @@ pub(crate) struct ClusterOptions {
 pub(crate) struct AccessOptions {
     /// File with the token that authenticates internal traffic
     #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
     /// File with the client password, reread at each login
     #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
     password_file: Option<PathBuf>,

@@ -16,14 +16,15 @@ use std::collections::BTreeMap;
 
 use crd::names::{CLUSTER_LABEL, COMPONENT_LABEL, Component};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::Resource;
 use kube::core::{ApiResource, DynamicObject, TypeMeta};
+use kube::{Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
+pub(crate) use self::network_policy::{has_router_policy, is_isolated};
 pub(crate) use self::placeholders::hold_nodes;
 pub(crate) use self::pod::resources;
 pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, connection_secret, managed_secret};
-use crate::observed::ObservedState;
+use crate::observed::{ALLOW_ANONYMOUS, ObservedState};
 use crate::validate::ValidCluster;
 
 /// A desired object, with the API resource of its kind.
@@ -53,9 +54,8 @@ pub(crate) fn objects(
         disruption::for_routers(cluster),
     ]);
     if cluster.has_network_policies() {
-        let is_replicated = observed.replication.is_enabled;
-        objects.push(network_policy::for_storage(cluster, operator_namespace, is_replicated));
-        objects.push(network_policy::for_routers(cluster, operator_namespace));
+        objects.push(network_policy::for_storage(cluster, observed, operator_namespace));
+        objects.extend(network_policy::for_routers(cluster, observed, operator_namespace));
     }
     objects.extend(workloads(cluster, observed, storage_pods, cluster.spec.router.replicas));
     objects.extend(placeholders::release_nodes(cluster, observed));
@@ -72,7 +72,14 @@ pub(crate) fn workloads(
 ) -> Vec<Manifest> {
     let stays = observed.stateful_set.as_ref().is_none_or(|set| !set.is_terminating);
     let set = stays.then(|| stateful_set::build(cluster, observed, storage_pods));
-    set.into_iter().chain([router::build(cluster, observed, routers)]).collect()
+    let mut all =
+        Vec::from_iter(set.into_iter().chain([router::build(cluster, observed, routers)]));
+    if cluster.spec.allow_anonymous == Some(true) {
+        for workload in &mut all {
+            workload.object.annotations_mut().insert(ALLOW_ANONYMOUS.to_owned(), "true".to_owned());
+        }
+    }
+    all
 }
 
 /// Builds an object of kind `K`, omitting null fields.

@@ -128,7 +128,8 @@ pub(crate) fn of_auth(
     let is_removed = cluster.spec.auth.is_none()
         && before.observed_generation != cluster.generation
         && peers.iter().any(|peer| peer.secrets.contains(&users));
-    let note = "spec.auth was removed: anyone who can reach the cluster will have full access";
+    let note =
+        "spec.allowAnonymous is true: anyone who can reach the cluster will have full access";
     is_removed.then(|| warning("AuthRemoved", "Secure", note))
 }
 

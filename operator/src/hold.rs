@@ -4,15 +4,19 @@
 //! as usual. The check has no state of its own: the StatefulSet has the present image, and what is
 //! known about its release.
 
+mod choices;
 pub(crate) mod secrets;
 mod status;
+
+use std::collections::BTreeMap;
 
 use crd::KvClusterStatus;
 use ring::ClusterVersion;
 
 use crate::observed::ObservedState;
+use crate::security::Data;
 use crate::validate::ValidCluster;
-use crate::verdict::{Case, UnreadableSecret, Verdict};
+use crate::verdict::{Case, Choice, Verdict};
 
 /// The image in a cluster's pod templates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,20 +72,25 @@ impl Check<'_> {
         desired.as_ref() != Some(&present.image) && !(is_running && present.is_earlier())
     }
 
-    /// Why no pod may be created: this release would start at a version that it cannot serve.
+    /// Why no pod may be created: this release would start at a version that it cannot serve, or
+    /// at one from which a rollback of the operator would remove the password.
     pub(crate) fn refusal(&self) -> Option<String> {
         let cluster = self.cluster;
         let is_new = self.present().is_none() && cluster.stored_version.is_none();
-        let pin = cluster.pinned_version.filter(|pin| *pin < ClusterVersion::BASELINE)?;
-        (is_new && !cluster.is_image_specified).then(|| status::refusal(cluster, pin))
+        let pin = cluster.pinned_version.filter(|pin| is_new && *pin < ClusterVersion::NEWEST)?;
+        if pin < ClusterVersion::BASELINE && !cluster.is_image_specified {
+            return Some(status::refusal(cluster, pin));
+        }
+        (!cluster.is_login_stated).then(|| status::unstated_login(cluster, pin))
     }
 
-    /// Decides, and returns the cluster with the image that it is to run now.
-    pub(crate) fn decide(&self, unreadable: Vec<UnreadableSecret>) -> (Verdict, ValidCluster) {
+    /// Decides, and returns the cluster with the image that it is to run now. `secrets` has
+    /// those that [`secrets::names`] lists if this [is an upgrade](Self::is_upgrade).
+    pub(crate) fn decide(&self, secrets: &BTreeMap<String, Data>) -> (Verdict, ValidCluster) {
         let mut cluster = self.cluster.clone();
         let present = self.present();
         let verdict = match &present {
-            Some(present) if self.is_change(present) => self.before_change(present, unreadable),
+            Some(present) if self.is_change(present) => self.before_change(present, secrets),
             Some(present) => {
                 cluster.supported_version = present.supported_version;
                 Verdict::Proceed
@@ -99,25 +108,43 @@ impl Check<'_> {
             (Verdict::Proceed, Some(version)) if !cluster.runs_earlier_release() => {
                 if self.has_consent() { Verdict::Migrating } else { Verdict::NeedsConsent(version) }
             }
+            (Verdict::Proceed, None) => match self.unstated_login(&cluster) {
+                Some(choice) => Verdict::Held(vec![Case::Unstated(vec![choice])]),
+                None => Verdict::Proceed,
+            },
             (verdict, _) => verdict,
         };
         (verdict, cluster)
     }
 
     /// Everything that the owner has yet to decide.
-    fn cases(&self, unreadable: Vec<UnreadableSecret>) -> Vec<Case> {
+    fn cases(&self, secrets: &BTreeMap<String, Data>) -> Vec<Case> {
+        let Self { cluster, observed, stored, .. } = *self;
         let version = self.old_version().filter(|_| !self.has_consent());
-        let version = version.map(Case::OldClusterVersion);
-        version.into_iter().chain(unreadable.into_iter().map(Case::UnreadableSecret)).collect()
+        let unreadable = secrets::unreadable(cluster, secrets);
+        let unstated = choices::unstated(cluster, observed, stored);
+        let unstated = Vec::from_iter(unstated.chain(choices::channels(cluster, secrets)));
+        let cases = version.map(Case::OldClusterVersion).into_iter();
+        let cases = cases.chain(unreadable.into_iter().map(Case::UnreadableSecret));
+        cases.chain((!unstated.is_empty()).then_some(Case::Unstated(unstated))).collect()
     }
 
-    fn before_change(&self, present: &Release, unreadable: Vec<UnreadableSecret>) -> Verdict {
+    /// The login that a cluster has to state although its image stays: it runs this release and is
+    /// still open, or an earlier operator could take it over and open it.
+    fn unstated_login(&self, cluster: &ValidCluster) -> Option<Choice> {
+        choices::login(cluster).filter(|choice| match choice {
+            Choice::Anonymous => !cluster.runs_earlier_release(),
+            _ => cluster.stored_version.is_some_and(|it| it < ClusterVersion::NEWEST),
+        })
+    }
+
+    fn before_change(&self, present: &Release, secrets: &BTreeMap<String, Data>) -> Verdict {
         let Self { cluster, observed, ring, .. } = self;
         let pods = &observed.pods;
         // Such pods report nothing, and serve nobody.
         let is_broken = !pods.is_empty() && pods.values().all(|pod| pod.failure.is_some());
         if present.is_earlier() {
-            let cases = self.cases(unreadable);
+            let cases = self.cases(secrets);
             if !cases.is_empty() {
                 return Verdict::Held(cases);
             }

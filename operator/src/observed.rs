@@ -1,5 +1,6 @@
 //! Pure. The observed state of one cluster: its pods, PVCs, StatefulSet, nodes, replicas and Jobs.
 
+mod access;
 mod jobs;
 mod nodes;
 mod peers;
@@ -25,6 +26,7 @@ use ring::ClusterVersion;
 use shard_api::ShardAddresses;
 use shard_api::health::Findings;
 
+pub(crate) use self::access::{ALLOW_ANONYMOUS, ObservedAccess};
 pub(crate) use self::jobs::{
     JobPod, JobState, LingeringPod, ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs,
     SPEC_HASH, URL_OPTION, http_address,
@@ -87,6 +89,7 @@ pub(crate) struct ObservedState {
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
     pub(crate) rollout: ObservedRollout,
+    pub(crate) access: ObservedAccess,
     /// The outcome of the check before a rollout.
     pub(crate) verdict: Verdict,
     /// The decision of the rollback window, once there is a ring.

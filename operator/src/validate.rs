@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crd::names::Names;
-use crd::{Backup, FORCE_SCALE_IN, JobSettings, KvCluster, KvClusterSpec, SKIP_NODE_CHECK};
+use crd::{Auth, Backup, FORCE_SCALE_IN, JobSettings, KvCluster, KvClusterSpec, SKIP_NODE_CHECK};
 use handoff::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
@@ -17,6 +17,8 @@ use crate::quantity::bytes;
 const MAX_NAME_LENGTH: usize = 40;
 /// A shard reserves this much space so that it can compact and delete when its volume is full.
 const MIN_STORAGE_BYTES: u128 = 64 << 20;
+/// Smaller volumes are not replicated by default. The CRD has the same limit for `copies: 3`.
+const MIN_REPLICATED_BYTES: u128 = 1 << 30;
 
 /// A KvCluster that has passed validation.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +33,7 @@ pub(crate) struct ValidCluster {
     pub(crate) storage_bytes: u128,
     /// `spec.storage.maxSize` in bytes.
     pub(crate) max_storage_bytes: Option<u128>,
-    /// The replication factor: `spec.copies`, or the current one if that is not set.
+    /// The replication factor: `spec.copies`, or its [default](Self::resolve_replication_factor).
     pub(crate) replication_factor: usize,
     /// `spec.clusterVersion`.
     pub(crate) pinned_version: Option<ClusterVersion>,
@@ -42,11 +44,14 @@ pub(crate) struct ValidCluster {
     pub(crate) supported_version: Option<ClusterVersion>,
     /// Whether the resource has `spec.image`.
     pub(crate) is_image_specified: bool,
+    /// Whether the resource has `spec.auth`, or `spec.allowAnonymous: true`.
+    pub(crate) is_login_stated: bool,
     /// Whether [`SKIP_NODE_CHECK`] is set.
     pub(crate) skips_node_check: bool,
     /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
     pub(crate) is_scale_in_forced: bool,
     /// The spec, with `image` always set. While an upgrade is held, that is the present image.
+    /// Once the login is [resolved](Self::resolve_login), only an open cluster has no `auth`.
     pub(crate) spec: KvClusterSpec,
 }
 
@@ -109,21 +114,27 @@ impl ValidCluster {
         Some(numbers.iter().filter_map(|number| u8::try_from(*number).ok()).collect())
     }
 
-    /// Keeps the current replication factor if `spec.copies` is not set. The field disappears if
-    /// a Helm upgrade omits it, and that must not delete replicas.
-    ///
-    /// # Errors
-    /// There are too few pods to keep the replicas. The message says what to change.
-    pub(crate) fn keep_replication_factor(&mut self, is_replicated: bool) -> Result<(), String> {
-        if self.spec.copies.is_some() || !is_replicated {
-            return Ok(());
+    /// Whether the spec has enough pods and space for three replicas of each shard.
+    pub(crate) const fn can_replicate(&self) -> bool {
+        self.spec.replicas >= 3 && self.storage_bytes >= MIN_REPLICATED_BYTES
+    }
+
+    /// Without `spec.copies`, chooses as many replicas as the size allows. A lower `storage.size`
+    /// shrinks no volume, so it removes none. A cluster that runs an earlier release gains none.
+    pub(crate) fn resolve_replication_factor(&mut self, is_replicated: bool) {
+        let is_kept = is_replicated && self.spec.replicas >= 3;
+        let is_gained = self.can_replicate() && !self.runs_earlier_release();
+        if self.spec.copies.is_none() && (is_kept || is_gained) {
+            self.replication_factor = 3;
         }
-        self.replication_factor = 3;
-        (self.spec.replicas >= 3).then_some(()).ok_or_else(|| {
-            "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
-             spec.replicas to at least 3, or spec.copies to 1"
-                .to_owned()
-        })
+    }
+
+    /// Without a stated login, chooses a generated password. That would lock out the clients of a
+    /// cluster that an earlier operator has left open, so its owner has to ask for it.
+    pub(crate) fn resolve_login(&mut self, is_left_open: bool) {
+        if !self.is_login_stated && !is_left_open {
+            self.spec.auth = Some(Auth::default());
+        }
     }
 
     pub(crate) fn as_owner(&self) -> OwnerReference {
@@ -175,6 +186,7 @@ pub(crate) fn validate(
         stored_version: document.map(|document| document.version()),
         supported_version: Some(ClusterVersion::NEWEST),
         is_image_specified: cluster.spec.image.is_some(),
+        is_login_stated: spec.auth.is_some() || spec.allow_anonymous == Some(true),
         skips_node_check: cluster
             .annotations()
             .get(SKIP_NODE_CHECK)

@@ -9,6 +9,29 @@ pub(crate) enum Case {
     OldClusterVersion(ClusterVersion),
     /// An earlier release may be using a Secret that this one cannot read.
     UnreadableSecret(UnreadableSecret),
+    /// These fields are unset, and their defaults differ between the releases.
+    Unstated(Vec<Choice>),
+}
+
+/// Something that an unset field decides differently in this release than in earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Choice {
+    /// The routers need no login, and would get a password.
+    Anonymous,
+    /// The routers have a password by default, which an earlier operator would remove.
+    Password,
+    /// The Service is reachable from outside, without TLS.
+    Tls,
+    /// Only the operator's own network policy may be admitting the clients.
+    Clients,
+    /// The same, for those who scrape the storage pods.
+    Monitoring,
+    /// The shards are not replicated, and would be.
+    Copies,
+    /// Confined users share their channels, and no longer would.
+    PrivateChannels,
+    /// Pipelines would be ordered strictly.
+    PipelineOrder,
 }
 
 /// The outcome of the check.

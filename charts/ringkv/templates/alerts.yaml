@@ -107,9 +107,8 @@ spec:
             runbook_url: {{ $runbook }}#ringkvupgradeheld
             summary: The upgrade of {{ $cluster }} waits for your decision
             description: >-
-              To stay on the present image, set spec.image to it. To migrate a cluster version below 0.5
-              for good: kubectl patch kvcluster {{ $target }} --type merge
-              --patch '{"spec":{"clusterVersion":"0.5"}}'. To print the cause, and the command for each choice:
+              Defaults have changed, the cluster version is below 0.5, or a Secret is unreadable. To stay on
+              the present image, set spec.image to it. To print the cause, and the command for each choice:
               kubectl get kvcluster {{ $target }}
               --output jsonpath='{.status.conditions[?(@.type=="UpgradeHeld")].message}'
         # Also fires while the operator is down, or the cluster is paused.

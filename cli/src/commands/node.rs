@@ -11,6 +11,7 @@ use kvnode::{
     Access, Addresses, Config, DatabasePolicy, HandoffLimits, LeaseDuration, Policies,
     ReplicaAssignment, ReplicaConfig, RingSource, RunError, ScanPauses, StoreConfig,
 };
+use shard_api::SecretFile;
 use shell::private_dir::{self, Audience};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
@@ -174,6 +175,9 @@ fn configure(args: NodeArgs) -> Result<Config, Failure> {
                     same token for all shards and routers";
         return Err(Failure::usage(text));
     }
+    // A pod of a cluster without a password still serves only routers.
+    let stand_in = args.access.token_file.clone().filter(|_| args.kubernetes.is_some());
+    let password = password.or_else(|| stand_in.map(SecretFile::unchecked));
     let access = Access { token, password, tls: args.access.internal_tls()? };
     check_exposure(&args, &access)?;
     let metrics_address = metrics_address(&args)?;

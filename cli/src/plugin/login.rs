@@ -67,15 +67,22 @@ impl LoginOptions {
     }
 
     async fn password(&self, cluster: &Cluster) -> Result<Option<Secret>, Failure> {
-        let auth = &cluster.resource["spec"]["auth"];
+        let spec = &cluster.resource["spec"];
+        let (auth, generated) = (&spec["auth"], cluster.names().auth_secret());
         let password = match (&self.password_file, &self.user) {
             (Some(path), _) => return Secret::read(path).map(Some).map_err(Failure::unavailable),
             (None, Some(user)) => prompt(user).await.map_err(|error| {
                 Failure::usage(format!("cannot ask for the password: {error}; use --password-file"))
             })?,
-            (None, None) if auth.is_null() => return Ok(None),
+            (None, None) if spec["allowAnonymous"] == true => return Ok(None),
+            // A cluster that an earlier operator has left open has no password.
+            (None, None) if auth.is_null() => {
+                match read_secret(cluster, &generated, "password", "").await {
+                    Ok(Some(password)) => password,
+                    Ok(None) | Err(_) => return Ok(None),
+                }
+            }
             (None, None) => {
-                let generated = cluster.names().auth_secret();
                 let name = auth["existingSecret"].as_str().unwrap_or(&generated);
                 let remedy = "log in with --user or --password-file instead";
                 read_secret(cluster, name, "password", remedy).await?.ok_or_else(|| {

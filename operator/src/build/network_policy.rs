@@ -8,7 +8,8 @@ use crd::names::{
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
 use serde_json::{Value, json};
 
-use super::{Manifest, manifest, metadata, selector};
+use super::{Manifest, labels, manifest, metadata, selector};
+use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
 /// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
@@ -16,8 +17,8 @@ use crate::validate::ValidCluster;
 /// snapshots and to poll for leaders.
 pub(super) fn for_storage(
     cluster: &ValidCluster,
+    observed: &ObservedState,
     operator_namespace: &str,
-    is_replicated: bool,
 ) -> Manifest {
     let storage = json!({ "podSelector": selector(cluster, Component::Storage) });
     let routers = json!({ "podSelector": selector(cluster, Component::Router) });
@@ -29,8 +30,13 @@ pub(super) fn for_storage(
         json!({ "from": [routers], "ports": ports(&[STORAGE_HTTP_PORT]) }),
     ];
     let monitoring = cluster.spec.network_policy.as_ref().and_then(|it| it.monitoring.as_deref());
-    rules.extend(admit(monitoring, &[STORAGE_METRICS_PORT]));
-    if is_replicated {
+    // Without this policy, anyone could scrape a pod that no other policy isolates.
+    let is_open =
+        stays_open(cluster, observed) || !is_isolated(cluster, observed, Component::Storage);
+    if monitoring.is_some() || is_open {
+        rules.extend(admit(monitoring, &[STORAGE_METRICS_PORT]));
+    }
+    if observed.replication.is_enabled {
         let [resp, http, peer, raft] = REPLICA_BASE_PORTS.map(|first| {
             let last = usize::from(first) + ring::MAX_MEMBERS - 1;
             json!({ "port": first, "endPort": last, "protocol": "TCP" })
@@ -44,11 +50,43 @@ pub(super) fn for_storage(
     policy(cluster, Component::Storage, &rules.into())
 }
 
-/// Allows the clients in the spec, or else anyone. The operator, the Jobs, the archiver and
-/// scrapers need only the HTTP port.
-pub(super) fn for_routers(cluster: &ValidCluster, operator_namespace: &str) -> Manifest {
+/// Whether a policy that is not the cluster's own restricts ingress to the routers or storage pods.
+pub(crate) fn is_isolated(
+    cluster: &ValidCluster,
+    observed: &ObservedState,
+    component: Component,
+) -> bool {
+    let spec = &cluster.spec;
+    let settings = if component == Component::Router { &spec.router.pod } else { &spec.node.pod };
+    let mut all = settings.labels.clone();
+    all.extend(labels(cluster, component));
+    observed.access.isolates(&all)
+}
+
+/// Whether the routers get a policy. One that selects them either admits anyone, which would
+/// override the namespace's own policies, or shuts someone out.
+pub(crate) fn has_router_policy(cluster: &ValidCluster, observed: &ObservedState) -> bool {
+    let has_clients = cluster.spec.network_policy.as_ref().is_some_and(|it| it.clients.is_some());
+    cluster.has_network_policies()
+        && (has_clients
+            || stays_open(cluster, observed)
+            || is_isolated(cluster, observed, Component::Router))
+}
+
+/// The clients of an earlier release may depend on its policy, which admitted anyone.
+fn stays_open(cluster: &ValidCluster, observed: &ObservedState) -> bool {
+    cluster.runs_earlier_release() && observed.access.admits_anyone
+}
+
+/// Allows the clients in the spec. The operator, the Jobs, the archiver and scrapers need only the
+/// HTTP port.
+pub(super) fn for_routers(
+    cluster: &ValidCluster,
+    observed: &ObservedState,
+    operator_namespace: &str,
+) -> Option<Manifest> {
     let settings = cluster.spec.network_policy.clone().unwrap_or_default();
-    let clients = settings.clients.as_deref();
+    let clients = settings.clients.as_deref().or((!stays_open(cluster, observed)).then_some(&[]));
     let mut rules = Vec::from_iter(admit(clients, &[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]));
     if clients.is_some() {
         let jobs = [Component::Backup, Component::Restore, Component::Archiver];
@@ -57,7 +95,7 @@ pub(super) fn for_routers(cluster: &ValidCluster, operator_namespace: &str) -> M
         peers.extend(settings.monitoring.iter().flatten().map(|peer| json!(peer)));
         rules.push(json!({ "from": peers, "ports": ports(&[ROUTER_HTTP_PORT]) }));
     }
-    policy(cluster, Component::Router, &rules.into())
+    has_router_policy(cluster, observed).then(|| policy(cluster, Component::Router, &rules.into()))
 }
 
 /// The rule that admits `peers`, or anyone if there is no list. An empty list gets no rule, because

@@ -98,7 +98,7 @@ fn a_lower_or_missing_replication_factor_is_a_warning() {
         (serde_json::json!({}), Some("Warning ReplicationFactorKept")),
     ] {
         let mut cluster = crate::validate::tests::valid(&spec);
-        cluster.keep_replication_factor(true).unwrap();
+        cluster.resolve_replication_factor(true);
         let event = of_replication_factor(&cluster, &before)
             .map(|it| format!("{:?} {}", it.type_, it.reason));
         assert_eq!(event.as_deref(), expected);

@@ -59,7 +59,7 @@ fn files(cluster: &ValidCluster) -> Vec<SecretFile> {
     files
 }
 
-/// The names of the Secrets that [`unreadable`] needs.
+/// The names of the Secrets that the check needs.
 pub(crate) fn names(cluster: &ValidCluster) -> impl Iterator<Item = String> {
     let copy = cluster.spec.auth.as_ref().map(|_| cluster.names().router_users_secret());
     files(cluster).into_iter().map(|file| file.secret).chain(copy)
@@ -67,7 +67,7 @@ pub(crate) fn names(cluster: &ValidCluster) -> impl Iterator<Item = String> {
 
 /// Checks the Secrets that exist, which are given by name. A missing file is no worse for this
 /// release than for an earlier one, except that the routers then keep their copy of the users.
-pub(crate) fn unreadable(
+pub(super) fn unreadable(
     cluster: &ValidCluster,
     secrets: &BTreeMap<String, Data>,
 ) -> Vec<UnreadableSecret> {

@@ -4,11 +4,12 @@ use crd::ConditionType::{self, Available, Degraded, Progressing, UpgradeHeld};
 use crd::{KvClusterStatus, ROTATE_TOKEN, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ring::ClusterVersion;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::choices;
 use crate::condition::{ConditionState, summarize};
 use crate::validate::ValidCluster;
-use crate::verdict::{Case, Format, SecretFile, UnreadableSecret, Verdict};
+use crate::verdict::{Case, Choice, Format, SecretFile, UnreadableSecret, Verdict};
 
 const BASELINE: ClusterVersion = ClusterVersion::BASELINE;
 
@@ -17,6 +18,7 @@ impl Case {
         match self {
             Self::OldClusterVersion(_) => reason::OLD_CLUSTER_VERSION,
             Self::UnreadableSecret(_) => reason::UNREADABLE_SECRET,
+            Self::Unstated(_) => reason::DEFAULTS_CHANGED,
         }
     }
 
@@ -45,6 +47,21 @@ impl Case {
                     ),
                 };
                 format!("This release cannot read {key} in Secret {secret} ({why}). {remedy}")
+            }
+            Self::Unstated(choices) => {
+                let [present, new] = choices::patches(choices);
+                let mut text = format!(
+                    "The defaults of unset fields differ between the releases: {}. To keep the \
+                     present behavior: `{}`",
+                    choices::consequences(choices),
+                    merge_command(cluster, &present)
+                );
+                if new != present {
+                    let command = merge_command(cluster, &new);
+                    text +=
+                        &format!(". To take the new defaults, once clients are ready: `{command}`");
+                }
+                text
             }
         }
     }
@@ -106,8 +123,12 @@ fn held(
     let Some(first) = cases.first() else { return Vec::new() };
     let image = cluster.spec.image.as_deref().unwrap_or_default();
     let keep = patch_command(cluster, "image", image);
-    let mut parts =
-        vec![format!("the cluster keeps its image until you decide. To stay on it: `{keep}`")];
+    let stay = format!("the cluster keeps its image until you decide. To stay on it: `{keep}`");
+    // Once the image has changed, or if the spec names the present one, it settles nothing.
+    let is_login_only =
+        matches!(cases, [Case::Unstated(choices)] if choices[..] == [Choice::Password]);
+    let may_stay = cluster.runs_earlier_release() && !is_login_only;
+    let mut parts = Vec::from_iter(may_stay.then_some(stay));
     parts.extend(cases.iter().map(|case| case.describe(cluster)));
     let held = ConditionState::yes(first.reason(), parts.join(". "));
     // Without spec.image, the cluster still matches its spec.
@@ -160,8 +181,21 @@ pub(super) fn refusal(cluster: &ValidCluster, pin: ClusterVersion) -> String {
     )
 }
 
+/// Explains why a cluster that has no pods yet needs a stated login with this pin.
+pub(super) fn unstated_login(cluster: &ValidCluster, pin: ClusterVersion) -> String {
+    format!(
+        "spec.clusterVersion is \"{pin}\", so an earlier operator could take over, and would remove \
+         the default password. State it with `{}`, or set spec.allowAnonymous to true",
+        merge_command(cluster, &json!({ "auth": {} })),
+    )
+}
+
 fn patch_command(cluster: &ValidCluster, field: &str, value: &str) -> String {
+    merge_command(cluster, &json!({ field: value }))
+}
+
+fn merge_command(cluster: &ValidCluster, spec: &Value) -> String {
     let ValidCluster { name, namespace, .. } = cluster;
-    let patch = json!({ "spec": { field: value } });
+    let patch = json!({ "spec": spec });
     format!("kubectl patch kvcluster {name} --namespace {namespace} --type merge --patch '{patch}'")
 }

@@ -14,7 +14,7 @@ use crate::observed::ObservedStatefulSet;
 use crate::status::Pending;
 use crate::tests::{Case as State, at, stable_cluster};
 use crate::upgrade::{stored_record, stored_window};
-use crate::verdict::{Format, SecretFile};
+use crate::validate::tests::valid;
 use crate::{events, hibernation};
 
 const V0_4: ClusterVersion = ClusterVersion::V0_4;
@@ -43,7 +43,11 @@ struct World {
 impl World {
     fn new(image: &str, version: ClusterVersion) -> Self {
         let mut state = stable_cluster(N_PODS);
-        state.cluster.spec.image = Some("new".to_owned());
+        let stated = json!({
+            "auth": { "usersSecret": "mine" }, "copies": 1, "router": { "pipelineOrder": "strict" },
+        });
+        state.cluster = valid(&stated);
+        (state.cluster.spec.replicas, state.cluster.spec.image) = (N_PODS, Some("new".to_owned()));
         state.observed.stateful_set.as_mut().unwrap().image = Some(image.to_owned());
         let mut world = Self { state, stored: KvClusterStatus::default(), has_bad_secret: false };
         world.set_version(version);
@@ -93,10 +97,9 @@ impl World {
     }
 
     fn decide(&self) -> (Verdict, ValidCluster) {
-        let file = SecretFile { secret: "mine".to_owned(), key: "users", format: Format::Users };
-        let bad = UnreadableSecret { file, why: "line 2".to_owned() };
+        let users = Data::from([("users".to_owned(), b"# Users\nann".to_vec())]);
         let is_found = self.has_bad_secret && self.check().is_upgrade();
-        self.check().decide(Vec::from_iter(is_found.then_some(bad)))
+        self.check().decide(&BTreeMap::from_iter(is_found.then(|| ("mine".to_owned(), users))))
     }
 
     /// Applies the StatefulSet and writes the status, which is all that the next one starts from.
@@ -227,7 +230,7 @@ fn an_unreadable_secret_holds_the_upgrade_but_not_a_rollback() {
     world.has_bad_secret = true;
     world.settle();
     let held = world.condition(UpgradeHeld);
-    assert!(held.starts_with("True UnreadableSecret") && held.contains("mine (line 2)"), "{held}");
+    assert!(held.starts_with("True UnreadableSecret") && held.contains("mine (line 2"), "{held}");
     assert!(world.image() == "0.5.0" && world.decide().1.runs_earlier_release());
 
     // Neither the first pod nor the last has been replaced when the Secret breaks again.
@@ -242,6 +245,42 @@ fn an_unreadable_secret_holds_the_upgrade_but_not_a_rollback() {
     }
     world.want("new");
     assert!(matches!(world.settle()[..], [Verdict::Held(_)]), "the next attempt is checked again");
+}
+
+#[test]
+fn changed_defaults_hold_a_cluster_also_while_it_hibernates() {
+    for is_hibernated in [false, true] {
+        let mut world = World::new("0.5.0", V0_5);
+        let cluster = &mut world.state.cluster;
+        (cluster.spec.auth, cluster.is_login_stated) = (None, false);
+        cluster.spec.hibernated = Some(is_hibernated);
+        let open = || Verdict::Held(vec![Case::Unstated(vec![Choice::Anonymous])]);
+        assert_eq!((world.settle(), world.image()), (vec![open()], "0.5.0"));
+        let held = world.condition(UpgradeHeld);
+        assert!(held.starts_with("True DefaultsChanged"), "{held}");
+        for patch in [r#"{"spec":{"allowAnonymous":true}}"#, r#"{"spec":{"auth":{}}}"#] {
+            assert!(held.contains(&command(patch)), "{held}");
+        }
+        world.want("0.5.0");
+        assert_eq!(world.settle(), [Verdict::Proceed]);
+        world.want("new");
+        world.state.cluster.is_login_stated = true;
+        assert_eq!((world.settle(), world.image()), (vec![Verdict::Proceed], "new"));
+
+        // An earlier CRD has pruned the field, while the image has stayed.
+        world.state.cluster.is_login_stated = false;
+        assert_eq!((world.settle(), world.image()), (vec![open()], "new"));
+    }
+}
+
+#[test]
+fn a_default_password_has_to_be_stated_while_an_earlier_operator_could_remove_it() {
+    let mut world = World::new("new", V0_5);
+    world.settle();
+    world.state.cluster.is_login_stated = false;
+    assert_eq!(world.settle(), [Verdict::Held(vec![Case::Unstated(vec![Choice::Password])])]);
+    world.set_version(ClusterVersion::NEWEST);
+    assert_eq!(world.settle(), [Verdict::Proceed]);
 }
 
 #[test]
@@ -302,15 +341,17 @@ fn retained_volumes_of_an_old_version_stay_unchanged_until_their_owner_decides()
 #[test]
 fn a_new_cluster_with_an_old_pin_is_refused_unless_it_names_an_image() {
     let refusal = |spec| {
-        let (cluster, observed) =
-            (&crate::validate::tests::valid(&spec), &ObservedState::default());
+        let (cluster, observed) = (&valid(&spec), &ObservedState::default());
         let (ring, stored) = (&rebalance::Status::default(), &KvClusterStatus::default());
         Check { cluster, observed, ring, stored }.refusal()
     };
     let message = refusal(json!({ "clusterVersion": "0.4" })).unwrap();
     assert!(message.contains(&command(r#"{"spec":{"clusterVersion":"0.5"}}"#)), "{message}");
-    assert_eq!(refusal(json!({ "clusterVersion": "0.4", "image": "0.5.0" })), None);
-    assert_eq!(refusal(json!({ "clusterVersion": "0.5" })), None);
+    assert_eq!(refusal(json!({ "clusterVersion": "0.4", "image": "0.5.0", "auth": {} })), None);
+    assert_eq!(refusal(json!({ "clusterVersion": "0.5", "allowAnonymous": true })), None);
+    assert_eq!(refusal(json!({ "clusterVersion": "0.6" })), None);
+    let message = refusal(json!({ "clusterVersion": "0.5" })).unwrap();
+    assert!(message.contains(&command(r#"{"spec":{"auth":{}}}"#)), "{message}");
 
     let mut world = World::new("new", V0_5);
     world.state.cluster.pinned_version = Some(V0_4);

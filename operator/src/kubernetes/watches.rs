@@ -9,7 +9,7 @@ use crd::KvCluster;
 use crd::names::{CLUSTER_LABEL, COMPONENT_LABEL, Component, Names};
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{BoxStream, SelectAll};
-use futures_util::{FutureExt, StreamExt, future};
+use futures_util::{FutureExt, StreamExt, future, stream};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -27,9 +27,9 @@ use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use crate::observed::{
-    ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod, ObservedPvc,
-    ObservedRollout, ObservedState, ObservedStatefulSet, Peer, has_revoked_token, http_address,
-    is_rolled_out, serving_router,
+    ObservedAccess, ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod,
+    ObservedPvc, ObservedRollout, ObservedState, ObservedStatefulSet, Peer, has_revoked_token,
+    http_address, is_rolled_out, serving_router,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -48,6 +48,8 @@ pub(crate) struct Watched {
     services: Store<Service>,
     jobs: Store<Job>,
     cron_jobs: Store<CronJob>,
+    /// All NetworkPolicies, also those without a cluster's label.
+    policies: Store<NetworkPolicy>,
     kinds: MetadataLookups,
     /// Completes when all stores are filled.
     /// [`Store::wait_until_ready`] wakes only the last task that polled it, so each store has one
@@ -69,8 +71,10 @@ impl Watched {
         watches.watch::<RoleBinding>();
         watches.watch::<PodDisruptionBudget>();
         watches.watch::<NetworkPolicy>();
+        let stateful_sets = watches.watch();
         let watched = Self {
-            stateful_sets: watches.watch(),
+            policies: watches.watch_policies(stateful_sets.clone()),
+            stateful_sets,
             deployments: watches.watch(),
             pods: watches.watch(),
             pvcs: watches.watch(),
@@ -98,6 +102,13 @@ impl Watched {
         let pods = of_cluster(&self.pods, namespace, cluster);
         let now = Timestamp::now().as_second();
         let rollout = ObservedRollout::of(routers.as_deref(), pods.iter().map(Arc::as_ref), now);
+        let of_routers =
+            routers.as_ref().and_then(|it| Some((it.meta(), &it.spec.as_ref()?.template)));
+        let of_set = set.as_ref().and_then(|it| Some((it.meta(), &it.spec.as_ref()?.template)));
+        let policies =
+            self.policies.state_filter(|it| it.meta().namespace.as_deref() == Some(namespace));
+        let access =
+            ObservedAccess::of(names, of_routers.or(of_set), policies.iter().map(Arc::as_ref));
         let routers = routers.and_then(|routers| routers.status.as_ref()?.available_replicas);
         // A Deployment that is only scaled keeps reporting that its rollout has finished.
         let is_router_pending = pods.iter().any(|pod| {
@@ -140,6 +151,7 @@ impl Watched {
             }),
             images,
             rollout,
+            access,
             revoked_tokens,
             ..ObservedState::default()
         }
@@ -241,30 +253,52 @@ impl<K> Watchable for K where
 }
 
 impl WatchBuilder<'_> {
+    /// Watches the objects that have a cluster's label.
     fn watch<K: Watchable>(&mut self) -> Store<K> {
-        let (store, writer) = reflector::store();
         let config = watcher::Config::default().labels(CLUSTER_LABEL);
+        let store = self.reflect(config, |object: &K| Vec::from_iter(cluster_of(object)));
+        let cached = store.clone();
+        let metadata = move |namespace: &str, name: &str| {
+            Some(cached.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
+        };
+        self.kinds.insert(K::kind(&()).into_owned(), Box::new(metadata));
+        store
+    }
+
+    /// Watches all NetworkPolicies. Each may concern any cluster in its namespace.
+    fn watch_policies(&mut self, sets: Store<StatefulSet>) -> Store<NetworkPolicy> {
+        self.reflect(watcher::Config::default(), move |policy: &NetworkPolicy| {
+            let sets = sets.state_filter(|set| set.meta().namespace == policy.meta().namespace);
+            sets.iter().filter_map(|set| cluster_of(set.as_ref())).collect()
+        })
+    }
+
+    /// Caches the objects, and reconciles the clusters that each change concerns.
+    fn reflect<K: Watchable>(
+        &mut self,
+        config: watcher::Config,
+        concerned: impl Fn(&K) -> Vec<ObjectRef<Cluster>> + Send + 'static,
+    ) -> Store<K> {
+        let (store, writer) = reflector::store();
         let stream = watcher(api::<K>(self.client, self.namespace), config)
             .default_backoff()
             .modify(|object| object.managed_fields_mut().clear())
             .reflect(writer)
             .touched_objects()
-            .filter_map(|object| future::ready(cluster_of(object)));
+            .flat_map(move |object| {
+                let object =
+                    object.inspect_err(|error| tracing::warn!(%error, "a watch failed; retrying"));
+                stream::iter(object.as_ref().map(&concerned).unwrap_or_default())
+            });
         self.triggers.push(stream.boxed());
-        let (cached, synced) = (store.clone(), store.clone());
-        let metadata = move |namespace: &str, name: &str| {
-            Some(cached.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
-        };
-        self.kinds.insert(K::kind(&()).into_owned(), Box::new(metadata));
+        let synced = store.clone();
         let waiter = async move { synced.wait_until_ready().await.unwrap_or_default() };
         self.waiters.push(waiter.boxed());
         store
     }
 }
 
-fn cluster_of<K: Resource>(object: watcher::Result<K>) -> Option<ObjectRef<Cluster>> {
-    let object = object.inspect_err(|error| tracing::warn!(%error, "a watch failed; retrying"));
-    let object = object.ok()?;
+fn cluster_of<K: Resource>(object: &K) -> Option<ObjectRef<Cluster>> {
     let cluster = object.labels().get(CLUSTER_LABEL)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
 }

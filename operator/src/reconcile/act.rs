@@ -12,7 +12,7 @@ use shell::clock::since_boot;
 use super::Reconcile;
 use super::context::Context;
 use super::decide::Decisions;
-use crate::build::objects;
+use crate::build::{has_router_policy, objects};
 use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
@@ -85,12 +85,13 @@ impl Reconcile<'_> {
                 Err(error) => outcome.error = outcome.error.or(Some(error)),
             }
         }
-        let deleted = self.delete_disabled_objects(view.cluster).await;
+        let deleted = self.delete_disabled_objects(view).await;
         Outcome { error: outcome.error.or(deleted.err()), ..outcome }
     }
 
     /// Deletes the objects that the spec has switched off, but not a user's own of the same names.
-    async fn delete_disabled_objects(&self, cluster: &ValidCluster) -> Result<(), ReconcileError> {
+    async fn delete_disabled_objects(&self, view: &View<'_>) -> Result<(), ReconcileError> {
+        let View { cluster, observed, .. } = view;
         let namespace = &cluster.namespace;
         let owned_uid = |kind: &str, name: &str| {
             let found = self.context.watched.metadata(kind, namespace, name)?;
@@ -103,10 +104,11 @@ impl Reconcile<'_> {
         {
             self.delete::<Service>(namespace, &router, &uid).await?;
         }
-        for name in [router, cluster.names().storage()] {
-            if !cluster.has_network_policies()
-                && let Some(uid) = owned_uid("NetworkPolicy", &name)
-            {
+        for (name, is_wanted) in [
+            (router, has_router_policy(cluster, observed)),
+            (cluster.names().storage(), cluster.has_network_policies()),
+        ] {
+            if !is_wanted && let Some(uid) = owned_uid("NetworkPolicy", &name) {
                 self.delete::<NetworkPolicy>(namespace, &name, &uid).await?;
             }
         }

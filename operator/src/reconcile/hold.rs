@@ -1,5 +1,6 @@
 //! Shell. The step that maintains the Secrets, and then decides which image the cluster runs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crd::KvCluster;
@@ -40,13 +41,12 @@ impl<'a> Reconcile<'a> {
         let present = Box::new(ValidCluster { supported_version, ..cluster.clone() });
         let (token, blocker) = self.maintain_secrets(resource, &present).await?;
 
-        let mut unreadable = Vec::new();
+        let mut found = BTreeMap::new();
         if check.is_upgrade() {
             let api = api(&self.context.client, Some(&cluster.namespace));
-            let found = secret_store::read_all(&api, secrets::names(&cluster).collect()).await?;
-            unreadable = secrets::unreadable(&cluster, &found);
+            found = secret_store::read_all(&api, secrets::names(&cluster).collect()).await?;
         }
-        let (verdict, cluster) = check.decide(unreadable);
+        let (verdict, cluster) = check.decide(&found);
         match verdict {
             Verdict::Proceed | Verdict::AwaitingStart | Verdict::NeedsConsent(_) => {}
             // A user's Secrets are not watched.

@@ -58,7 +58,10 @@ impl<'a> Reconcile<'a> {
         Box::pin(self.record_settings()).await?;
         let resource = resource?;
         let (id, mut observed) = self.observe_kubernetes(resource).await?;
-        let cluster = self.validate(resource, id, &observed)?;
+        let mut cluster = self.validate(resource, id, &observed)?;
+        let is_erased =
+            self.memory.erased_settings.iter().any(|it| it.contains_key("allowAnonymous"));
+        cluster.resolve_login(observed.access.is_left_open(is_erased));
         // An autoscaler adds and removes routers all day, which is no rollout.
         observed.are_routers_current |= cluster.are_routers_autoscaled()
             && observed.rollout.routers.as_ref().is_some_and(|routers| routers.is_updated);
@@ -192,7 +195,7 @@ impl<'a> Reconcile<'a> {
         let before = self.stored_status();
         let is_replicated =
             before.is_replicated() || hosting.replicas.groups.has_replicated_shards();
-        cluster.keep_replication_factor(is_replicated).map_err(ReconcileError::InvalidSpec)?;
+        cluster.resolve_replication_factor(is_replicated);
         self.publish(events::of_replication_factor(&cluster, &before)).await;
         Ok(cluster)
     }

@@ -72,19 +72,22 @@ fn each_error_says_what_to_change() {
 }
 
 #[test]
-fn only_an_explicit_value_lowers_the_replication_factor() {
-    for (spec, is_replicated, expected) in [
-        (json!({}), false, Ok(1)),
-        (json!({}), true, Ok(3)),
-        (json!({ "copies": 1 }), true, Ok(1)),
-        (json!({ "copies": 3 }), false, Ok(3)),
-        (json!({ "replicas": 2 }), true, Err(true)),
+fn an_unset_replication_factor_is_as_high_as_the_size_allows() {
+    let small = json!({ "storage": { "size": "1023Mi" } });
+    for (spec, is_replicated, is_earlier, expected) in [
+        (json!({ "replicas": 3, "storage": { "size": "1Gi" } }), false, false, 3),
+        (json!({ "replicas": 2 }), true, false, 1),
+        (json!({ "copies": 1 }), true, false, 1),
+        (json!({ "copies": 3 }), false, true, 3),
+        (small.clone(), false, false, 1),
+        (small, true, false, 3),
+        (json!({}), false, true, 1),
+        (json!({}), true, true, 3),
     ] {
         let mut cluster = valid(&spec);
-        let kept = cluster
-            .keep_replication_factor(is_replicated)
-            .map_err(|why| why.contains("spec.copies to 1"));
-        assert_eq!(kept.map(|()| cluster.replication_factor), expected, "{spec}");
+        cluster.supported_version.take_if(|_| is_earlier);
+        cluster.resolve_replication_factor(is_replicated);
+        assert_eq!(cluster.replication_factor, expected, "{spec} {is_replicated} {is_earlier}");
     }
 }
 

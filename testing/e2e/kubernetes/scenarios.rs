@@ -7,6 +7,7 @@ mod bad_specs;
 mod balancing;
 mod chaos;
 mod charts;
+mod defaults;
 mod drain;
 mod examples;
 mod footprint;

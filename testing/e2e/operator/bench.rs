@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use e2e::canonical::{CanonicalForm, POKE, differences, form, settled_pods};
 use e2e::fault::{Fault, Injector};
+use e2e::resp::Access;
 use e2e::{http, wait};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -15,6 +16,7 @@ use tokio::net::TcpListener;
 use crate::api::{Api, namespaced_path, text};
 use crate::auditor::VolumeFault;
 use crate::data::{Data, retry_timeout};
+use crate::drills::secret;
 use crate::kubelet::Kubelet;
 use crate::lock;
 use crate::process::Operator;
@@ -221,9 +223,16 @@ impl Bench {
     async fn write(&mut self) -> anyhow::Result<()> {
         wait::until("the data is written", retry_timeout(self.state), async || {
             let (cluster, addresses) = (self.resource().await?, self.addresses());
-            self.data.write(&cluster, &addresses).await
+            let access = self.access().await?;
+            self.data.write(&cluster, &addresses, &access).await
         })
         .await
+    }
+
+    /// The generated password, which the shards accept too.
+    async fn access(&self) -> anyhow::Result<Access> {
+        let [password] = secret(self, &format!("{CLUSTER}-auth"), ["password"]).await?;
+        Ok(Access { tls: None, password: Some(password) })
     }
 
     fn addresses(&self) -> BTreeMap<String, String> {
@@ -245,16 +254,14 @@ impl Bench {
         let (replicas, copies) = to.size().unwrap_or_default();
         match change {
             Change::Create => {
-                let mut spec = json!({
+                let spec = json!({
                     "replicas": replicas,
+                    "copies": copies,
                     "replaceAfterSeconds": REPLACE_AFTER.as_secs(),
                     "image": "ringkv:a",
                     "storage": { "size": format!("{}Mi", self.mebibytes) },
                     "router": { "replicas": 1 },
                 });
-                if copies > 1 {
-                    spec["copies"] = json!(copies);
-                }
                 self.create(CLUSTER, &spec).await
             }
             Change::Scale(numbers) => {
@@ -397,8 +404,10 @@ impl Bench {
     /// and that further reconciles write nothing.
     pub(crate) async fn require_intact(&self) -> anyhow::Result<()> {
         if self.state != ClusterState::Deleted {
-            let exists =
-                async || self.data.require(&self.resource().await?, &self.addresses()).await;
+            let exists = async || {
+                let (cluster, access) = (self.resource().await?, self.access().await?);
+                self.data.require(&cluster, &self.addresses(), &access).await
+            };
             wait::until("the data is intact", retry_timeout(self.state), exists).await?;
         }
         self.require_quiet().await?;

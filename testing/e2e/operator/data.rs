@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::inventory::{assignment, expected_keys, list};
-use e2e::resp::Client;
+use e2e::resp::Access;
 use ring::{RangeMap, RingDocument};
 use serde_json::Value;
 
@@ -37,12 +37,13 @@ impl Data {
         &mut self,
         cluster: &Value,
         addresses: &BTreeMap<String, String>,
+        access: &Access,
     ) -> anyhow::Result<()> {
         let round = self.rounds;
         let count = if round == 0 { KEYS } else { KEYS_PER_ROUND };
         let keys = (0..count).map(|n| format!("key:{}", (round * KEYS_PER_ROUND + n) % KEYS));
         for (shard, keys) in owners(cluster, keys)? {
-            let mut client = Client::connect(&address(cluster, addresses, &shard)?).await?;
+            let mut client = access.connect(&address(cluster, addresses, &shard)?).await?;
             for key in keys {
                 let value = format!("value of round {round} of {key}");
                 let reply = client.call(&[b"SET", key.as_bytes(), value.as_bytes()]).await?;
@@ -59,10 +60,12 @@ impl Data {
         &self,
         cluster: &Value,
         addresses: &BTreeMap<String, String>,
+        access: &Access,
     ) -> anyhow::Result<()> {
         for (shard, expected) in owners(cluster, self.values.keys().cloned())? {
             let address = address(cluster, addresses, &shard)?;
-            let found = list(&address, &ranges(cluster)?, &shard).await?;
+            let mut client = access.connect(&address).await?;
+            let found = list(&mut client, &ranges(cluster)?, &shard).await?;
             ensure!(
                 found == expected,
                 "{shard} has {} unexpected keys and is missing {} of {}",
@@ -70,7 +73,6 @@ impl Data {
                 expected.difference(&found).count(),
                 expected.len()
             );
-            let mut client = Client::connect(&address).await?;
             for key in &expected {
                 let reply = client.call(&[b"GET", key.as_bytes()]).await?.text();
                 let value = &self.values[key];

@@ -122,7 +122,8 @@ pub async fn require_placement_now(
             "{name} holds {keys} keys in {records} records, expected {}",
             expected.len()
         );
-        let found = list(&addresses.resp, &owners, name).await.with_context(|| name.clone())?;
+        let mut client = Client::connect(&addresses.resp).await.with_context(|| name.clone())?;
+        let found = list(&mut client, &owners, name).await.with_context(|| name.clone())?;
         ensure!(
             found == *expected,
             "{name} has {} unexpected keys and lacks {}",
@@ -145,13 +146,12 @@ pub async fn count(http: &str) -> anyhow::Result<Count> {
 /// Lists the keys in the ranges of the shard `name`, with the requests that routers send.
 ///
 /// # Errors
-/// Fails if the shard is unreachable, or refuses one of its ranges.
+/// Fails if the connection breaks, or the shard refuses one of its ranges.
 pub async fn list(
-    resp: &str,
+    client: &mut Client,
     owners: &RangeMap<String>,
     name: &str,
 ) -> anyhow::Result<BTreeSet<String>> {
-    let mut client = Client::connect(resp).await?;
     let mut keys = BTreeSet::new();
     for (range, _) in owners.iter().filter(|(_, owner)| *owner == name) {
         let mut from = Some(range.start());

@@ -15,9 +15,10 @@ const SUITE: [&str; 2] = ["--test", "kubernetes"];
 /// The only scenario that `--ci` runs: the steps of the README and of the guide that continues it.
 const README_SCENARIO: &str = "the_readme_is_true";
 /// Substrings of the names of the scenarios that a pull request must pass.
-const MAIN_SCENARIOS: [&str; 6] = [
+const MAIN_SCENARIOS: [&str; 7] = [
     README_SCENARIO,
     "three_five_two_four",
+    "a_minimal_manifest",
     "charts_are_clean",
     "monitoring::definitions",
     "nodes_die",

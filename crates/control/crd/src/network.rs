@@ -19,14 +19,15 @@ pub struct NetworkPolicySettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Who may connect to the routers (see `kubectl explain networkpolicy.spec.ingress.from`). If
-    /// unset, anyone may. An empty list leaves that to your own policies. The operator and the
-    /// cluster's Jobs are always admitted.
+    /// unset, the namespace's own policies decide. An empty list admits only those whom they admit.
+    /// The operator and the cluster's Jobs are always admitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::peers")]
     #[x_kube(validation = rules::PEERS)]
     pub clients: Option<Vec<NetworkPolicyPeer>>,
     /// Who may connect to the storage pods' metrics port, and to the routers' HTTP port, which also
-    /// serves data. If unset, anyone may scrape the storage pods, and `clients` the routers.
+    /// serves data. If unset, the namespace's own policies decide, and `clients` may scrape the
+    /// routers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::peers")]
     #[x_kube(validation = rules::PEERS)]

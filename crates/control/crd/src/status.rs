@@ -341,6 +341,8 @@ pub mod condition_reasons {
     pub const OLD_CLUSTER_VERSION: &str = "OldClusterVersion";
     /// UpgradeHeld: this release cannot read a Secret that the running one may be using.
     pub const UNREADABLE_SECRET: &str = "UnreadableSecret";
+    /// UpgradeHeld: fields are unset whose defaults differ from those of the earlier release.
+    pub const DEFAULTS_CHANGED: &str = "DefaultsChanged";
     /// SettingsErased: the message lists the fields, with their last values.
     pub const FIELDS_PRUNED: &str = "FieldsPruned";
     /// Progressing: a storage pod is restarting.

@@ -9,7 +9,7 @@ use ring::{RangeMap, Ring, RingDocument};
 use serde_json::{Value, json};
 
 use super::kubectl::Kubectl;
-use super::namespace::Namespace;
+use super::namespace::{CRD_NAME, Namespace};
 use super::pod::{self, has_condition, is_ready};
 use super::settings::Settings;
 use super::wait;
@@ -39,8 +39,25 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Applies a KvCluster without waiting.
+    /// Applies a KvCluster without waiting. Without `auth`, it needs no login, which an earlier
+    /// release's CRD has no field for.
     pub(crate) fn apply(namespace: &Namespace, name: &str, spec: &Value) -> anyhow::Result<Self> {
+        let field = "--output=jsonpath={..properties.allowAnonymous.type}";
+        let mut spec = spec.clone();
+        if spec["auth"].is_null()
+            && !namespace.kubectl.run(&["get", "crd", CRD_NAME, field])?.is_empty()
+        {
+            spec["allowAnonymous"] = json!(true);
+        }
+        Self::apply_verbatim(namespace, name, &spec)
+    }
+
+    /// Applies a KvCluster with exactly this spec, without waiting.
+    pub(crate) fn apply_verbatim(
+        namespace: &Namespace,
+        name: &str,
+        spec: &Value,
+    ) -> anyhow::Result<Self> {
         namespace.kubectl.apply(&json!({
             "apiVersion": "ringkv.dev/v1alpha1",
             "kind": "KvCluster",
@@ -201,6 +218,23 @@ impl Cluster {
             ensure!(found == desired, "{found:?}");
             Ok(())
         })
+    }
+
+    /// Publishes the routers with a Service of the test's own, because the cluster's would need
+    /// TLS. Returns the node ports for Redis and HTTP clients.
+    pub(crate) fn publish(&self) -> anyhow::Result<[u16; 2]> {
+        let name = format!("{}-outside", self.name);
+        let selector = self.kubectl.get(&["service", &self.name])?["spec"]["selector"].take();
+        let ports = json!([{ "name": "resp", "port": 6379 }, { "name": "http", "port": 5000 }]);
+        self.kubectl.apply(&json!({
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": { "name": name },
+            "spec": { "type": "NodePort", "selector": selector, "ports": ports },
+        }))?;
+        let service = self.kubectl.get(&["service", &name])?;
+        let port = |index: usize| service["spec"]["ports"][index]["nodePort"].to_string().parse();
+        Ok([port(0)?, port(1)?])
     }
 
     /// Returns the router Service's cluster IP and port, as `address:port`.

@@ -27,11 +27,15 @@ pub(crate) struct Forward {
 impl Forward {
     /// Forwards to a port of the cluster's Service, and waits until kubectl listens.
     pub(crate) fn start(cluster: &Cluster, remote_port: u16) -> anyhow::Result<Self> {
+        Self::to(cluster, &format!("service/{}", cluster.name), remote_port)
+    }
+
+    /// Like [`Self::start`], for a target such as `pod/demo-0`.
+    pub(crate) fn to(cluster: &Cluster, target: &str, remote_port: u16) -> anyhow::Result<Self> {
         let port = free_address()?.replace("127.0.0.1:", "");
-        let (service, ports) =
-            (format!("service/{}", cluster.name), format!("{port}:{remote_port}"));
+        let ports = format!("{port}:{remote_port}");
         let log = NamedTempFile::new()?;
-        let mut command = cluster.kubectl.command(&["port-forward", &service, &ports]);
+        let mut command = cluster.kubectl.command(&["port-forward", target, &ports]);
         command.stdin(Stdio::null()).stdout(log.reopen()?);
         let forward = Self { port, kubectl: command.spawn().context("cannot start kubectl")? };
         wait::until("the port is forwarded", CONNECT_TIMEOUT, || {

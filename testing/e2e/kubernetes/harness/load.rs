@@ -21,6 +21,7 @@ const MAX_SECONDS: u32 = 3_600;
 /// How long after an outage errors are still attributed to it. Busy nodes keep routing connections
 /// to a deleted pod for a while, and routers wait for its replacement.
 const ALLOWANCE_MS: u64 = 10_000;
+const PASSWORD_OPTION: &str = "--password-file=/auth/password";
 
 /// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +71,16 @@ impl Load {
         Self::run(cluster, format!("load-{round}"), &arguments, None)
     }
 
+    /// Like [`Self::start`], for a cluster with a generated password.
+    pub(crate) fn start_with_password(
+        cluster: &Cluster,
+        settings: Settings,
+    ) -> anyhow::Result<Self> {
+        let mut arguments = arguments(cluster, settings)?;
+        arguments.push(PASSWORD_OPTION.to_owned());
+        Self::run(cluster, "load".to_owned(), &arguments, None)
+    }
+
     /// Like [`Self::start`], for a cluster with TLS and a generated password.
     pub(crate) fn start_secured(
         cluster: &Cluster,
@@ -78,7 +89,7 @@ impl Load {
     ) -> anyhow::Result<Self> {
         let mut arguments = arguments(cluster, settings)?;
         arguments.push(format!("--trust={}", cluster.client_ca()?));
-        arguments.push("--password-file=/auth/password".to_owned());
+        arguments.push(PASSWORD_OPTION.to_owned());
         Self::run(cluster, "load".to_owned(), &arguments, Some(node))
     }
 

@@ -54,7 +54,8 @@ impl Cluster {
         let spec = &self.get()?["spec"];
         let tls = spec["tls"].is_object().then(|| Tls::trusting(&self.client_ca()?));
         let secret = format!("{}-auth", self.name);
-        let password = spec["auth"].is_object().then(|| text(&self.kubectl, &secret, "password"));
+        let password =
+            (spec["allowAnonymous"] != true).then(|| text(&self.kubectl, &secret, "password"));
         Ok(Access { tls: tls.transpose()?, password: password.transpose()? })
     }
 

@@ -51,7 +51,7 @@ fn require_access(cluster: &Cluster) -> anyhow::Result<()> {
     let spec = cluster.get()?["spec"].clone();
     let ca = spec["tls"].is_object().then(|| cluster.client_ca()).transpose()?;
     let mut commands = vec!["SET a 1".to_owned(), "GET a".to_owned()];
-    if spec["auth"].is_object() {
+    if spec["allowAnonymous"] != true {
         let refused = cluster.redis_trusting(ca.as_deref(), &["GET a", "AUTH wrong", "GET a"])?;
         let is_refused = refused.iter().all(|text| text.starts_with('-'));
         ensure!(is_refused, "without a password: {refused:?}");

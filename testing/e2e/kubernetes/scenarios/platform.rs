@@ -19,6 +19,7 @@ fn platform_settings_come_and_go_without_restarting_a_storage_pod() -> anyhow::R
         let service =
             json!({ "type": "NodePort", "externalTrafficPolicy": "Local", "publishHttp": false });
         spec["router"] = json!({ "replicas": 1, "autoscaled": true, "service": service });
+        spec["tls"] = json!({});
         let cluster = Cluster::start(namespace, "demo", &spec)?;
         let before = cluster.pod("demo-0")?;
         wait_fields(

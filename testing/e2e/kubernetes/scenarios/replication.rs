@@ -22,6 +22,8 @@ use e2e::history::unix_ms;
 use e2e::outage::Victim;
 use serde_json::{Value, json};
 
+pub(super) use self::held::keep_behavior;
+pub(super) use self::maintenance::install_release;
 use super::drain::node_of;
 use crate::harness::applications::{Applications, Lap};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
@@ -68,7 +70,7 @@ pub(super) fn spec(namespace: &Namespace) -> Value {
     if namespace.settings.own_cluster && !namespace.settings.is_long {
         storage["class"] = json!("memory");
     }
-    let router = json!({ "replicas": 3, "service": { "type": "NodePort" } });
+    let router = json!({ "replicas": 3 });
     json!({ "replicas": 3, "copies": 3, "storage": storage, "router": router })
 }
 
@@ -104,8 +106,7 @@ impl Fixture {
         let (settings, cluster) = (namespace.settings, Cluster::start(namespace, "demo", spec)?);
         cluster.wait_routers()?;
         let client_node = node_of(&operator::wait_ready(settings)?).to_owned();
-        let service = cluster.kubectl.get(&["service", "demo"])?;
-        let port = service["spec"]["ports"][0]["nodePort"].to_string().parse()?;
+        let [port, _] = cluster.publish()?;
         let address = nodes::node_port(settings, &client_node, port)?;
         let pace = load::Settings { keys: 3_000, rate, ..load::Settings::default() };
         let load = Load::start(&cluster, pace, Some(&client_node))?;

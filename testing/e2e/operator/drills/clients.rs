@@ -130,7 +130,7 @@ pub(super) fn mutual_tls(
 }
 
 /// Reads these keys of a Secret.
-pub(super) async fn secret<const N: usize>(
+pub(crate) async fn secret<const N: usize>(
     bench: &Bench,
     name: &str,
     keys: [&str; N],

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::contents::every_type::Written;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release, run, wait_held};
 use super::{Fixture, LOW_RATE, spec};
@@ -163,6 +163,20 @@ fn retained_volumes_of_an_old_version_wait_for_consent() -> anyhow::Result<()> {
         wait_upgraded(&cluster)?;
         ensure!(cluster.owners()? == owners, "the ring has changed");
         Ok(())
+    })
+}
+
+/// Waits for a hold, and runs the command with which its message declines the new defaults, if it
+/// has one. Returns the resource once the operator has seen that.
+pub(in crate::scenarios) fn keep_behavior(cluster: &Cluster) -> anyhow::Result<Value> {
+    let resource = cluster.wait_condition("UpgradeHeld", "True", SETTLE_TIMEOUT)?;
+    let message = condition(&resource, "UpgradeHeld").and_then(|it| it["message"].as_str());
+    let rest = message.and_then(|it| it.split_once("To keep the present behavior: `"));
+    if let Some((command, _)) = rest.and_then(|(_, it)| it.split_once('`')) {
+        run(cluster, command)?;
+    }
+    cluster.wait("the operator has seen the decision", SETTLE_TIMEOUT, |it| {
+        it["status"]["observedGeneration"] == it["metadata"]["generation"]
     })
 }
 

@@ -136,7 +136,7 @@ fn the_second_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
 }
 
 /// Replaces the operator with an earlier release until the guard is dropped.
-pub(super) fn install_release(
+pub(in crate::scenarios) fn install_release(
     settings: &'static Settings,
     image: &str,
     chart: &str,
@@ -148,11 +148,13 @@ pub(super) fn install_release(
     operator::upgrade(settings, chart, image).map(|()| installed)
 }
 
-/// Waits for the condition and its event, and returns the command that lets the upgrade go on.
+/// Waits for the condition and its event, declines any new defaults, and returns the command that
+/// lets the upgrade go on.
 pub(super) fn wait_held(cluster: &Cluster, reason: &str) -> anyhow::Result<String> {
-    let resource = cluster
+    cluster
         .wait("the upgrade is held", SETTLE_TIMEOUT, |it| has_reason(it, "UpgradeHeld", reason))?;
     cluster.wait_warning(reason)?;
+    let resource = super::keep_behavior(cluster)?;
     let message = condition(&resource, "UpgradeHeld").and_then(|it| it["message"].as_str());
     let command = message.and_then(|message| message.rsplit('`').nth(1));
     command.map(str::to_owned).context("the message has no command")

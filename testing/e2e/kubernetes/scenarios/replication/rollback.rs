@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::oneshot;
 
 use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release};
-use super::{Fixture, LOW_RATE, spec};
+use super::{Fixture, LOW_RATE, keep_behavior, spec};
 use crate::harness::applications::Applications;
 use crate::harness::cluster::{SETTLE_TIMEOUT, has_reason};
 use crate::harness::namespace::{Namespace, exclusive_scenario};
@@ -59,6 +59,7 @@ fn upgrade_and_roll_back(namespace: &Namespace) -> anyhow::Result<()> {
 
     let pvcs = cluster.pvcs()?;
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    keep_behavior(&cluster)?;
     arrive(&mut fixture, &settings.image, "upgraded")?;
     ensure!(cluster.pvcs()? == pvcs, "a PVC was replaced");
     let backups = tempfile::tempdir()?;
@@ -74,12 +75,14 @@ fn upgrade_and_roll_back(namespace: &Namespace) -> anyhow::Result<()> {
     fixture.settle()?;
 
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    keep_behavior(&cluster)?;
     arrive(&mut fixture, &settings.image, "retried")?;
     wait_version(&fixture, RELEASE.version, "Pinned")?;
     cluster.patch_spec(&json!({ "clusterVersion": NEWEST_VERSION }))?;
     wait_version(&fixture, NEWEST_VERSION, "Finalized")?;
     require_refused_rollback(&fixture)?;
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    keep_behavior(&cluster)?;
     arrive(&mut fixture, &settings.image, "finalized")?;
     wait_version(&fixture, NEWEST_VERSION, "Finalized")?;
 
@@ -135,8 +138,7 @@ fn use_the_window(fixture: &mut Fixture, backups: &Path) -> anyhow::Result<()> {
     cluster.wait_replaced(&pod)?;
     fixture.settle_spread()?;
 
-    let service = cluster.kubectl.get(&["service", "demo"])?;
-    let port = service["spec"]["ports"][1]["nodePort"].to_string().parse()?;
+    let [_, port] = cluster.publish()?;
     let url =
         format!("--url=http://{}", nodes::node_port(cluster.settings, &fixture.client_node, port)?);
     e2e::scenario(Ringkv::new(["backup", &url]).arg(backups).json())?;
