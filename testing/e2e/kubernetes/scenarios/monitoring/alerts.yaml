@@ -152,9 +152,8 @@ tests:
               runbook_url: https://example.com/runbook#ringkvupgradeheld
               summary: The upgrade of KvCluster shop/demo waits for your decision
               description: >-
-                To stay on the present image, set spec.image to it. To migrate a cluster version
-                below 0.5 for good: kubectl patch kvcluster demo --namespace shop --type merge
-                --patch '{"spec":{"clusterVersion":"0.5"}}'. To print the cause, and the command for
+                Defaults have changed, the cluster version is below 0.5, or a Secret is unreadable.
+                To stay on the present image, set spec.image to it. To print the cause, and the command for
                 each choice: kubectl get kvcluster demo --namespace shop
                 --output jsonpath='{.status.conditions[?(@.type=="UpgradeHeld")].message}'
 
