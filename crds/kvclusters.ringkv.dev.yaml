@@ -75,10 +75,16 @@ spec:
           spec:
             description: The desired state of the cluster.
             properties:
+              allowAnonymous:
+                description: |-
+                  Lets anyone who can reach the routers read and change all data without logging in. It cannot
+                  be combined with `auth`.
+                nullable: true
+                type: boolean
               auth:
                 description: |-
-                  Requires clients to authenticate with a password (`AUTH`, or an HTTP bearer token). If
-                  unset, no password is required.
+                  The password (`AUTH`, or an HTTP bearer token) and the users that clients log in with. If
+                  unset, the operator generates a password, in the Secret `<name>-auth`.
                 nullable: true
                 properties:
                   allowRemoval:
@@ -456,8 +462,8 @@ spec:
                 description: |-
                   Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
                   survives the loss of a node or a volume and needs three times the disk space. It can be
-                  changed at any time. If unset, a new cluster gets 1 and an existing cluster keeps its
-                  current factor.
+                  changed at any time. If unset, it is 3 while the cluster has at least three pods and volumes
+                  of at least 1Gi, and 1 otherwise.
                 format: int32
                 nullable: true
                 type: integer
@@ -652,14 +658,16 @@ spec:
                 nullable: true
                 type: integer
               networkPolicy:
-                description: Who may connect to the pods. If unset, anyone may connect to the routers.
+                description: |-
+                  Who may connect to the pods. If unset, the namespace's own network policies decide who may
+                  connect to the routers.
                 nullable: true
                 properties:
                   clients:
                     description: |-
                       Who may connect to the routers (see `kubectl explain networkpolicy.spec.ingress.from`). If
-                      unset, anyone may. An empty list leaves that to your own policies. The operator and the
-                      cluster's Jobs are always admitted.
+                      unset, the namespace's own policies decide. An empty list admits only those whom they admit.
+                      The operator and the cluster's Jobs are always admitted.
                     items:
                       properties:
                         ipBlock:
@@ -738,7 +746,8 @@ spec:
                   monitoring:
                     description: |-
                       Who may connect to the storage pods' metrics port, and to the routers' HTTP port, which also
-                      serves data. If unset, anyone may scrape the storage pods, and `clients` the routers.
+                      serves data. If unset, the namespace's own policies decide, and `clients` may scrape the
+                      routers.
                     items:
                       properties:
                         ipBlock:
@@ -4215,6 +4224,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              operatorNamespace:
+                description: >-
+                  The namespace of the operator that manages the cluster. Other operators leave
+                  it alone.
+                nullable: true
+                type: string
               operatorVersion:
                 description: The release of the operator that last reconciled the cluster.
                 nullable: true
