@@ -111,6 +111,8 @@ pub(crate) enum KeepReason {
     NoDestination,
     /// Its zone is down, and the pod could only crowd another.
     ZoneDown,
+    /// Its zone may be failing or returning, and Kubernetes has yet to mark all of the nodes.
+    ZoneUnsettled,
 }
 
 impl VolumeDecision {
@@ -131,9 +133,11 @@ impl VolumeDecision {
                     KeepReason::NoRing => "the ring has not been recovered from the volumes yet",
                     KeepReason::NoQuorum => "a shard has lost quorum. Restore its pods first",
                     KeepReason::ZoneDown => {
-                        "no storage pod runs in its zone, and no spare zone can take it. Add a \
-                         node in that zone or in a new one, or delete the PVC"
+                        "no storage pod runs in its zone, and no spare zone can take it. Wait \
+                         for the zone. If it is gone for good, add a node in a new one, or delete \
+                         the PVC"
                     }
+                    KeepReason::ZoneUnsettled => "its whole zone may be failing or returning",
                     KeepReason::NoDestination => {
                         "no node without another replica can run its pod. Add a node, or repair \
                          the current one"

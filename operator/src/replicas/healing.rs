@@ -6,6 +6,7 @@ mod evidence;
 #[cfg(test)]
 mod tests;
 mod turn;
+mod zone_outage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::ClusterState;
 
 pub(crate) use self::turn::Turn;
+use self::zone_outage::Zones;
 use crate::observed::{
     KeepReason, ObservedPvc, ObservedVolume, ReplacementCause, VolumeDecision, ZONE,
 };
@@ -43,6 +45,9 @@ pub(crate) struct Healer {
     /// time. If the scheduler chose none of those places, trying again would not help.
     pub(crate) tried_moves: BTreeSet<(String, String)>,
     attempt: Option<AttemptedMove>,
+    zones: Zones,
+    /// The pods whose volume is kept for the sake of its zone, as of the last observation.
+    awaiting_zone: BTreeMap<String, KeepReason>,
 }
 
 /// A move that deletes a PVC, and whose deletion has not been observed yet. It is persisted like a
@@ -125,6 +130,7 @@ impl Healer {
         };
         self.settle_attempt(view);
         self.forget_moves(view);
+        self.awaiting_zone = self.zones.observe(view, now);
         let pvcs = observed.pvcs.iter();
         let pvcs = pvcs.filter(|(pod_name, pvc)| view.is_desired(pod_name) && !pvc.is_terminating);
         // At most one healthy volume is replaced at a time.
@@ -193,8 +199,8 @@ impl Healer {
         if needs_destination && view.destinations(pod_name).is_empty() {
             return VolumeDecision::Keep(cause, KeepReason::NoDestination);
         }
-        if needs_destination && !cause.is_healthy() && view.should_await_zone(pod_name) {
-            return VolumeDecision::Keep(cause, KeepReason::ZoneDown);
+        if let Some(reason) = self.awaiting_zone.get(pod_name) {
+            return VolumeDecision::Keep(cause, *reason);
         }
         let is_due = is_announced && self.now >= countdown.started + countdown.subject.delay;
         // A healthy volume is replaced only while the whole cluster is stable.

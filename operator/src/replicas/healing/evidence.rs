@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observed::{NodeHealth, ObservedNode, ObservedVolume, ReplacementCause, ZONE};
+use crate::observed::{NodeHealth, ObservedNode, ReplacementCause, ZONE};
 use crate::replicas::scheduling::{feasible_nodes, selects};
 use crate::view::View;
 
@@ -148,31 +148,6 @@ impl<'a> View<'a> {
             });
             (!zones.is_empty()).then(|| (pod_name, zones.into_iter().cloned().collect()))
         })
-    }
-
-    /// Whether the pod's zone is down, and a new volume would only crowd the remaining zones. The
-    /// pod would have to move back, at the cost of another volume.
-    pub(super) fn should_await_zone(&self, pod_name: &str) -> bool {
-        let observed = self.observed;
-        let mut serving: BTreeMap<String, usize> = BTreeMap::new();
-        let reachable = observed.sites().filter(|(pod, _)| !observed.is_unreachable(pod));
-        for zone in reachable.filter_map(|(_, site)| site.zone) {
-            *serving.entry(zone).or_default() += 1;
-        }
-        // A zone that takes the place of a lost one stays spare until it has as many pods.
-        let is_short = |n_pods: &usize| {
-            serving.len() >= self.cluster.replication_factor
-                && Some(n_pods) < serving.values().max()
-        };
-        let is_spare = |node: &ObservedNode| {
-            node.labels.get(ZONE).and_then(|zone| serving.get(zone)).is_none_or(is_short)
-        };
-        // A pod whose Node has been deleted has no zone, but its volume may still have one.
-        let is_zone_down = match observed.site(pod_name).and_then(|site| site.zone) {
-            Some(zone) => !serving.contains_key(&zone),
-            None => !observed.volumes.get(pod_name).is_some_and(ObservedVolume::is_node_bound),
-        };
-        is_zone_down && !self.destinations(pod_name).iter().any(|(_, node)| is_spare(node))
     }
 
     /// The nodes that have room for a pod, and have no other replica of any of the pod's shards.

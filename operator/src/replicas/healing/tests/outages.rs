@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
-use super::world::{Power, World};
+use super::world::{NOTICED_AFTER, Power, World};
 use crate::observed::NodeHealth;
 use crate::plan::Step;
 use crate::replicas::state::ReplicaState;
@@ -56,6 +56,8 @@ struct Run {
     last_reachable: BTreeMap<String, u64>,
     /// The reasons for which PVCs were deleted.
     deletions: BTreeSet<&'static str>,
+    /// The reasons for which deletions were announced.
+    announcements: BTreeSet<String>,
 }
 
 impl Run {
@@ -63,9 +65,18 @@ impl Run {
         let mut case = world.case();
         case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
         case.cluster.spec.pvc_retention_policy.when_replaced = policy;
-        let (status, last_reachable, deletions) = Default::default();
+        let (status, last_reachable, deletions, announcements) = Default::default();
         let replicas = ReplicaState::new(&status);
-        Self { world, case, replicas, status, last_outage: 0, last_reachable, deletions }
+        Self {
+            world,
+            case,
+            replicas,
+            status,
+            last_outage: 0,
+            last_reachable,
+            deletions,
+            announcements,
+        }
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -113,6 +124,8 @@ impl Run {
             commands.into_iter().for_each(|command| self.world.execute(command));
             self.status = self.replicas.status(view, &plan, false, self.status.clone(), &wall);
         });
+        let announced = self.status.volume_replacements.iter();
+        self.announcements.extend(announced.map(|it| it.reason.clone()));
     }
 
     fn take(&mut self, step: &Step<'_>, wall: &Time) {
@@ -131,7 +144,11 @@ impl Run {
         }
         for (pod, slot) in &world.slots {
             let node = if world.is_node_bound { slot.home } else { slot.node };
-            if node.is_none_or(|node| world.nodes[node] == Power::On) {
+            let is_on = |node: usize| world.nodes[node] == Power::On;
+            let is_zone_on = |home| {
+                (0..world.nodes.len()).any(|it| world.zone(it) == world.zone(home) && is_on(it))
+            };
+            if node.map_or_else(|| slot.home.is_none_or(is_zone_on), is_on) {
                 self.last_reachable.insert(pod.clone(), world.tick);
             }
         }
@@ -157,7 +174,7 @@ impl Run {
         };
         let has_destination = (0..world.nodes.len()).any(is_useful);
         if world.tick > self.last_reachable[pod] + AFTER {
-            let is_gone = world.is_node_bound && world.nodes[slot.home.unwrap()] == Power::Deleted;
+            let is_gone = world.is_node_bound && world.health(slot.home.unwrap()).is_none();
             assert!(is_gone || has_destination, "{pod} has nowhere to go");
             assert!(world.n_zones != Some(3), "{pod} lost its volume, but no zone is spare");
         } else {
@@ -204,34 +221,126 @@ impl Run {
 
 fn runner(cases: u32) -> TestRunner {
     let rng_seed = RngSeed::Fixed(34);
-    TestRunner::new(Config { cases, rng_seed, failure_persistence: None, ..Config::default() })
+    TestRunner::new(Config {
+        cases,
+        rng_seed,
+        failure_persistence: None,
+        max_shrink_iters: 20,
+        ..Config::default()
+    })
 }
 
-#[test]
-fn a_zones_outage_costs_no_volume_unless_a_zone_is_spare() {
-    let outages = prop::collection::vec((0..4_usize, 1..5 * AFTER, 1..3 * AFTER), 1..4);
-    let cases = (3..=7, 3..=4_usize, 2..=3_usize, any::<[bool; 2]>(), outages);
-    let reasons = std::cell::RefCell::new(BTreeSet::new());
-    let result = runner(30).run(&cases, |(n_pods, n_zones, n_rows, switches, outages)| {
-        let [is_node_bound, is_limited] = switches;
+/// What happens to the nodes of a failed zone, and so to their pods.
+#[derive(Clone, Copy, Debug)]
+enum Removal {
+    Nothing,
+    Taint,
+    ForceDeletePods,
+    DeleteNodeObjects,
+}
+
+#[derive(Clone, Debug)]
+struct ZoneOutage {
+    zone: usize,
+    /// The ticks between one node and the next: as they are marked, removed, and return.
+    skew: u64,
+    removal: Removal,
+    /// The ticks from the last node being marked to the removal, to the return, and to the end.
+    ticks: [u64; 3],
+    restarts_operator: bool,
+}
+
+fn zone_outage() -> impl Strategy<Value = ZoneOutage> {
+    use Removal::{DeleteNodeObjects, ForceDeletePods, Nothing, Taint};
+    let removal = prop::sample::select(vec![Nothing, Taint, ForceDeletePods, DeleteNodeObjects]);
+    let ticks = [0..AFTER, 1..5 * AFTER, 1..3 * AFTER];
+    (0..4_usize, 0..=7_u64, removal, ticks, prop::bool::weighted(0.3)).prop_map(
+        |(zone, skew, removal, ticks, restarts_operator)| ZoneOutage {
+            zone,
+            skew,
+            removal,
+            ticks,
+            restarts_operator,
+        },
+    )
+}
+
+impl Run {
+    fn wait(&mut self, ticks: u64) {
+        (0..ticks).for_each(|_| self.tick());
+    }
+
+    fn lose_zone(&mut self, outage: &ZoneOutage) {
+        let ZoneOutage { zone, skew, removal, ticks: [marked, removed, up], .. } = *outage;
+        let n_zones = self.world.n_zones.unwrap();
+        let nodes = Vec::from_iter((zone % n_zones..self.world.nodes.len()).step_by(n_zones));
+        // The power fails at once, but Kubernetes counts from each node's own heartbeat.
+        let mut delay = 0;
+        for node in &nodes {
+            self.world.nodes[*node] = Power::OffSince(self.world.tick + delay);
+            delay += skew;
+        }
+        self.wait(delay - skew + NOTICED_AFTER + marked);
+        for &node in &nodes {
+            match removal {
+                Removal::Nothing => {}
+                Removal::Taint => _ = self.world.out_of_service.insert(node),
+                Removal::ForceDeletePods => self.world.remove_pods(node),
+                Removal::DeleteNodeObjects => self.world.nodes[node] = Power::Unregistered,
+            }
+            self.wait(skew);
+        }
+        if outage.restarts_operator {
+            self.inject(Fault::RestartOperator);
+        }
+        self.wait(removed);
+        for node in nodes {
+            self.world.out_of_service.remove(&node);
+            self.inject(Fault::PowerOn(node));
+            self.wait(skew);
+        }
+        self.wait(up);
+    }
+}
+
+/// Runs outages of one zone at a time. Returns the reasons of all announcements and all deletions.
+fn run_zone_outages(n_zones: usize, n_cases: u32) -> [BTreeSet<String>; 2] {
+    let switches = (any::<[bool; 2]>(), prop::bool::weighted(0.9));
+    let cases = (3..=9_i32, 2..=3_usize, switches, prop::collection::vec(zone_outage(), 1..3));
+    let reasons = std::cell::RefCell::new(<[BTreeSet<String>; 2]>::default());
+    let result = runner(n_cases).run(&cases, |(n_pods, n_rows, switches, outages)| {
+        let ([is_node_bound, is_limited], are_nodes_readable) = switches;
+        let n_pods = n_pods.min(i32::try_from(3 * n_rows).unwrap() + 1);
         let mut world = World::new(n_pods, n_zones * n_rows, is_node_bound);
         world.n_zones = Some(n_zones);
         world.has_memory_limit = is_limited;
         let mut run = Run::new(world, PvcRetention::Delete);
-        (0..3 * AFTER).for_each(|_| run.tick());
-        for (zone, ticks_down, ticks_up) in outages {
-            (0..n_rows).for_each(|row| run.inject(Fault::PowerOff(row * n_zones + zone % n_zones)));
-            (0..ticks_down).for_each(|_| run.tick());
-            run.repair();
-            (0..ticks_up).for_each(|_| run.tick());
-        }
+        run.wait(3 * AFTER);
+        run.world.are_nodes_readable = are_nodes_readable;
+        outages.iter().for_each(|outage| run.lose_zone(outage));
+        prop_assert!(are_nodes_readable || run.announcements.is_empty());
+        run.world.are_nodes_readable = true;
         prop_assert!(run.converges(), "{:#?}\n{:#?}", run.status, run.world);
-        prop_assert!(n_zones > 3 || run.deletions.is_empty(), "{:?}", run.deletions);
-        reasons.borrow_mut().extend(run.deletions);
+        // A volume that is replaced to move a pod back would be announced by now.
+        run.wait(AFTER);
+        let [announced, deleted] = &mut *reasons.borrow_mut();
+        announced.extend(run.announcements);
+        deleted.extend(run.deletions.into_iter().map(str::to_owned));
         Ok(())
     });
     result.unwrap_or_else(|failure| panic!("{failure}"));
-    assert!(reasons.take().contains("NodeUnreachable"), "no spare zone was ever used");
+    reasons.take()
+}
+
+#[test]
+fn no_deletion_is_even_announced_during_or_after_the_outage_of_one_of_three_zones() {
+    assert_eq!(run_zone_outages(3, 40), [BTreeSet::new(), BTreeSet::new()]);
+}
+
+#[test]
+fn a_spare_zone_takes_the_pods_of_a_failed_one() {
+    let [_, deleted] = run_zone_outages(4, 15);
+    assert!(deleted.contains("NodeUnreachable"), "no spare zone was ever used");
 }
 
 #[test]

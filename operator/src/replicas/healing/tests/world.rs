@@ -1,9 +1,10 @@
 //! The simulated environment of the operator: nodes, a scheduler, volumes, and replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capacity::{MemoryUsage, Volume};
 use handoff::Incarnation;
+use k8s_openapi::api::core::v1::Taint;
 use shard_api::{
     DesiredMembership, Host, HostCommand, HostOperation, HostedReplica, Hosts, ReplicaState,
     SyncState,
@@ -14,7 +15,7 @@ use crate::plan::{PodReplacement, Step};
 use crate::tests::{Case, HOSTNAME, pod_name, stable_cluster, volume_on};
 
 /// Ticks until Kubernetes notices that a node is off.
-const NOTICED_AFTER: u64 = 3;
+pub(super) const NOTICED_AFTER: u64 = 3;
 /// Ticks that a snapshot transfer takes.
 const SNAPSHOT_TICKS: u64 = 4;
 
@@ -22,6 +23,8 @@ const SNAPSHOT_TICKS: u64 = 4;
 pub(super) enum Power {
     On,
     OffSince(u64),
+    /// The node is off, and its Node object has been deleted. It will return with its disks.
+    Unregistered,
     /// The node is gone, with its disks and its Node object.
     Deleted,
 }
@@ -35,6 +38,8 @@ pub(super) struct Slot {
     /// Its container does not start, as with a mistyped image.
     pub(super) is_broken: bool,
     is_pod_terminating: bool,
+    /// Its pod has been deleted by force, and the StatefulSet has yet to create the next one.
+    is_pod_missing: bool,
     is_pvc_terminating: bool,
     pvc_uid: u64,
     /// By shard.
@@ -55,7 +60,11 @@ pub(super) struct World {
     /// The nodes are assigned to this many zones in turn, and volumes are bound to their zone.
     pub(super) n_zones: Option<usize>,
     pub(super) has_memory_limit: bool,
+    /// Whether the operator may read Nodes and PersistentVolumes.
+    pub(super) are_nodes_readable: bool,
     pub(super) nodes: Vec<Power>,
+    /// The nodes with the taint `out-of-service`, whose pods Kubernetes removes.
+    pub(super) out_of_service: BTreeSet<usize>,
     pub(super) slots: BTreeMap<String, Slot>,
     /// The IDs of the voters, by shard.
     voters: BTreeMap<String, Vec<u64>>,
@@ -71,7 +80,9 @@ impl World {
             is_node_bound,
             n_zones: None,
             has_memory_limit: false,
+            are_nodes_readable: true,
             nodes,
+            out_of_service: BTreeSet::new(),
             slots,
             voters,
             last_id: 0,
@@ -115,6 +126,13 @@ impl World {
         self.slots.iter().filter(move |(_, slot)| slot.node == Some(node)).map(|(pod, _)| pod)
     }
 
+    /// Deletes the pods of a node without waiting for its kubelet.
+    pub(super) fn remove_pods(&mut self, node: usize) {
+        for slot in self.slots.values_mut().filter(|slot| slot.node == Some(node)) {
+            (slot.node, slot.is_pod_terminating, slot.is_pod_missing) = (None, false, true);
+        }
+    }
+
     /// The pods with a voter of each shard.
     pub(super) fn groups(&self) -> impl Iterator<Item = Vec<&String>> {
         self.voters.keys().map(|shard| self.voting(shard).collect())
@@ -134,6 +152,14 @@ impl World {
     /// Advances one tick: pods terminate or are scheduled, and leaders add replicas as voters.
     pub(super) fn advance(&mut self) {
         self.tick += 1;
+        self.slots
+            .values_mut()
+            .for_each(|slot| slot.is_pod_missing &= !self.tick.is_multiple_of(3));
+        for node in self.out_of_service.clone() {
+            if self.health(node) == Some(NodeHealth::Unreachable) {
+                self.remove_pods(node);
+            }
+        }
         let pods: Vec<String> = self.slots.keys().cloned().collect();
         for pod in &pods {
             let emptiest = self.emptiest_node(self.slots[pod].home);
@@ -142,6 +168,7 @@ impl World {
                 Some(Power::On) if !slot.is_pod_terminating => {}
                 Some(Power::OffSince(_)) => {}
                 Some(_) => (slot.node, slot.is_pod_terminating) = (None, false),
+                None if slot.is_pod_missing => {}
                 None if slot.is_pvc_terminating => {
                     *slot = Slot { pvc_uid: self.tick, ..Slot::default() }
                 }
@@ -228,7 +255,7 @@ impl World {
                 Some(NodeHealth::Unreachable)
             }
             Power::On | Power::OffSince(_) => Some(NodeHealth::Ready),
-            Power::Deleted => None,
+            Power::Unregistered | Power::Deleted => None,
         }
     }
 
@@ -239,6 +266,11 @@ impl World {
             if let Some(health) = self.health(number) {
                 let node = case.add_node(&format!("m{number}"));
                 node.health = health;
+                node.taints.extend(self.out_of_service.contains(&number).then(|| Taint {
+                    key: "node.kubernetes.io/out-of-service".to_owned(),
+                    effect: "NoExecute".to_owned(),
+                    ..Taint::default()
+                }));
                 node.labels.extend(self.zone(number).map(|it| (ZONE.to_owned(), it.to_string())));
             }
         }
@@ -256,6 +288,11 @@ impl World {
             };
             case.observed.volumes.insert(name.clone(), volume);
             case.shard_status(name).ready = self.leader(name).is_some();
+        }
+        case.observed.pods.retain(|name, _| !self.slots[name].is_pod_missing);
+        if !self.are_nodes_readable {
+            case.nodes().clear();
+            case.observed.volumes.clear();
         }
     }
 

@@ -1,6 +1,10 @@
 //! Pure. Tests of keeping the pods in three zones, on volumes that are bound to their zone.
 
 use super::*;
+use crate::replicas::healing::zone_outage::MARKING_TIME;
+
+/// The seconds until a volume is deleted if no pod responds in its zone.
+const AFTER_MARKING: u64 = MARKING_TIME.as_secs() + AFTER + 1;
 
 /// Healthy pods in these zones, and a free node in the last.
 fn in_zones(zones: [&str; 4]) -> Fixture {
@@ -42,7 +46,29 @@ fn the_volumes_of_a_lost_zone_are_kept_unless_a_spare_zone_can_take_the_pod() {
         for group in replication.groups.values_mut().filter(|_| is_repaired) {
             group.desired_hosts.retain(|host| host != "demo-1");
         }
-        assert_eq!(fixture.run(AFTER + 1), expected, "{free_zone} {is_repaired}");
+        assert_eq!(fixture.run(AFTER_MARKING), expected, "{free_zone} {is_repaired}");
+    }
+}
+
+#[test]
+fn a_deleted_node_costs_its_local_volume_only_if_its_zone_is_still_there() {
+    for (zones, was_seen, expected) in [
+        (["a", "b", "c", "a"], true, "keep ZoneDown"),
+        (["a", "b", "c", "a"], false, "keep ZoneDown"),
+        (["a", "b", "c", "b"], true, "delete NodeGone"),
+        (["a", "b", "c", "b"], false, "delete NodeGone"),
+        (["a", "a", "c", "a"], true, "delete NodeGone"),
+        (["a", "a", "a", "a"], false, "delete NodeGone"),
+    ] {
+        let mut fixture = in_zones(zones);
+        fixture.case.observed.volumes.insert(pod_name(1), volume_on(HOSTNAME, "m1"));
+        fixture.case.observed.nodes_with_room.clear();
+        fixture.run(was_seen.into());
+        fixture.case.nodes().remove("m1");
+        fixture.case.pod("demo-1").node_name = None;
+        fixture.case.set_replicas_on("demo-1", SyncState::Unreachable);
+        fixture.case.observed.replication.reachable.remove("demo-1");
+        assert_eq!(fixture.run(AFTER_MARKING), expected, "{zones:?} {was_seen}");
     }
 }
 
@@ -119,6 +145,6 @@ fn a_new_zone_takes_every_pod_of_a_lost_one() {
         case.set_replicas_on("demo-1", SyncState::Unreachable);
         case.node("m1").health = NodeHealth::Unreachable;
         case.observed.replication.reachable.remove("demo-1");
-        assert_eq!(fixture.run(AFTER + 1), expected);
+        assert_eq!(fixture.run(AFTER_MARKING), expected);
     }
 }

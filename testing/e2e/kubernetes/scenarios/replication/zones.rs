@@ -8,12 +8,14 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::node_failures::{FAILOVER_GOAL, wait_replica_down};
-use super::pvcs::Audit;
+use super::pvcs::{Audit, require_kept};
 use super::{Fixture, LOW_RATE, Volumes, healing_spec, node_of, spec};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
-use crate::harness::namespace::{exclusive_scenario, exclusive_scenario_within};
+use crate::harness::kubectl::Kubectl;
+use crate::harness::namespace::{Namespace, exclusive_scenario, exclusive_scenario_within};
 use crate::harness::undo::Undo;
-use crate::harness::{nodes, wait};
+use crate::harness::watch::Watch;
+use crate::harness::{nodes, pod, wait};
 
 /// How full the volumes are during the faults.
 const USED_SHARE: f64 = 0.6;
@@ -23,6 +25,8 @@ const FILL_STEP: u32 = 16;
 const CACHED_VALUES: u32 = 8_192;
 /// Time to move the replicas of a zone, or to move them back.
 const ZONE_TIMEOUT: Duration = Duration::from_secs(360);
+/// The taint with which Kubernetes removes the pods of a node that has been shut down.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
 
 #[test]
 fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Result<()> {
@@ -69,6 +73,76 @@ fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Res
         audit.require_none()?;
         fixture.finish()
     })
+}
+
+#[test]
+fn a_zones_outage_deletes_no_local_volume() -> anyhow::Result<()> {
+    exclusive_scenario_within("zones-local", 3 * ZONE_TIMEOUT, |it| lose_zones(it, "local"))
+}
+
+#[test]
+fn a_zones_outage_deletes_no_zonal_volume() -> anyhow::Result<()> {
+    exclusive_scenario_within("zones-zonal", 3 * ZONE_TIMEOUT, |it| lose_zones(it, "zonal"))
+}
+
+/// Six pods lose one zone whose pods stay, and then another whose pods the taint removes.
+fn lose_zones(namespace: &Namespace, class: &str) -> anyhow::Result<()> {
+    let settings = namespace.settings;
+    let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
+    spec["replicas"] = json!(6);
+    // Six replicas must be able to start at once within this time.
+    spec["replaceAfterSeconds"] = json!(20);
+    spec["storage"] = json!({ "class": class, "size": "1Gi" });
+    let mut fixture = Fixture::with_rate(namespace, &spec, LOW_RATE)?;
+    let cluster = fixture.cluster.clone();
+    wait_even(&fixture)?;
+    let (audit, statuses) = (Audit::start(&cluster)?, Watch::resource(&cluster)?);
+
+    let zones = nodes::zones(settings)?;
+    let spared = zones[&fixture.client_node].clone();
+    let failing = BTreeSet::from_iter(zones.values().filter(|zone| **zone != spared));
+    for (zone, is_tainted) in failing.into_iter().zip([false, true]) {
+        let in_zone = Vec::from_iter(zones.keys().filter(|node| zones[*node] == *zone));
+        let dead = in_zone.iter().map(|node| nodes::power_off(settings, node));
+        let dead = dead.collect::<anyhow::Result<Vec<Undo>>>()?;
+        fixture.require_recovery("a zone fails", Duration::MAX)?;
+        in_zone.iter().try_for_each(|node| nodes::wait_ready(settings, node, false))?;
+        let tainted = is_tainted.then(|| take_out_of_service(&cluster, zone)).transpose()?;
+        cluster.wait("the zone's volumes are kept", ZONE_TIMEOUT, |it| {
+            it["status"]["conditions"].to_string().contains("no spare zone")
+        })?;
+        require_kept(&cluster)?;
+        drop((tainted, dead));
+        cluster.wait_condition("Spread", "True", ZONE_TIMEOUT)?;
+        wait_even(&fixture)?;
+        require_kept(&cluster)?;
+        fixture.require_recovery("the zone returns", Duration::MAX)?;
+    }
+    for event in statuses.stop()? {
+        let announced = &event.object["status"]["volumeReplacements"];
+        ensure!(announced[0].is_null(), "a deletion was announced: {announced}");
+    }
+    audit.require_none()?;
+    fixture.finish()
+}
+
+/// Taints the nodes of a zone until the guard is dropped, and waits until their pods are gone.
+fn take_out_of_service(cluster: &Cluster, zone: &str) -> anyhow::Result<Undo> {
+    let kubectl = Kubectl::cluster(cluster.settings);
+    let selector = format!("--selector={}={zone}", nodes::ZONE);
+    kubectl.run(&["taint", "nodes", &selector, OUT_OF_SERVICE])?;
+    let tainted = Undo::new("cannot remove the taint", move || {
+        kubectl.run(&["taint", "nodes", &selector, &format!("{OUT_OF_SERVICE}-")]).map(drop)
+    });
+    let zones = nodes::zones(cluster.settings)?;
+    wait::until("the zone's pods are removed", SETTLE_TIMEOUT, || {
+        for found in cluster.pods("node")?.values() {
+            let node = found["spec"]["nodeName"].as_str().unwrap_or_default();
+            ensure!(zones.get(node).is_none_or(|it| it != zone), "{} stays", pod::name(found));
+        }
+        Ok(())
+    })?;
+    Ok(tainted)
 }
 
 #[test]
