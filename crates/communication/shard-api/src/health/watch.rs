@@ -21,13 +21,14 @@ const POLL_PAUSE: Duration = Duration::from_secs(5);
 const OUTAGE_POLL_PAUSE: Duration = Duration::from_secs(1);
 /// A shorter outage, such as an election, is not reported.
 const MIN_OUTAGE: Duration = Duration::from_secs(10);
-/// The warnings that the operator does not derive for itself.
-const WARNINGS: [Kind; 5] = [
+/// The warnings that the operator does not derive for itself, the most urgent first.
+const WARNINGS: [Kind; 6] = [
     Kind::DiskAlmostFull,
     Kind::MemoryAlmostFull,
     Kind::DataIncomplete,
     Kind::SlowDisk,
     Kind::LeaderMoved,
+    Kind::LimitIgnored,
 ];
 
 /// What the routers report. One that does not respond, or is of an older release, adds nothing.
@@ -116,7 +117,8 @@ impl Onsets {
         let before = std::mem::take(&mut self.0);
         let mut findings = Findings::default();
         for (router, Health { problems, .. }) in reports {
-            let warning = problems.iter().find(|problem| WARNINGS.contains(&problem.kind));
+            let warning =
+                WARNINGS.iter().find_map(|kind| problems.iter().find(|it| it.kind == *kind));
             findings.warning = findings.warning.or_else(|| Some(message(router, warning?)));
             // The operator runs a restore, and knows before the routers that it has ended.
             let mut outages = problems.iter().filter(|problem| problem.kind.is_outage());
@@ -162,5 +164,18 @@ mod tests {
         assert_eq!(findings(3, Kind::DiskFull), Findings::default());
         // Routers repeat the operator's conditions, which must not keep themselves true.
         assert_eq!(findings(4, Kind::Condition), Findings::default());
+    }
+
+    #[test]
+    fn a_limit_for_an_unknown_user_is_reported_but_hides_no_other_warning() {
+        let problems = [
+            Problem::new(Kind::LimitIgnored, "No such user.", "Correct shpo."),
+            Problem::new(Kind::SlowDisk, "It is slow.", ""),
+        ];
+        for (n_problems, expected) in [(1, "No such user."), (2, "It is slow.")] {
+            let reports = [("a".to_owned(), Health::of(&problems[..n_problems]))].into();
+            let warning = Onsets::default().findings(&reports, Instant::now()).warning.unwrap();
+            assert!(warning.contains(expected) && !warning.contains("shpo"), "{warning}");
+        }
     }
 }
