@@ -19,6 +19,10 @@ replicas: 1
 # set.
 watchNamespaces: []
 
+# How many clusters roll to the operator's image at a time after an upgrade. The others keep their
+# image until it is their turn.
+maxConcurrentUpgrades: 1
+
 # Log filter, such as "info" or "info,operator=debug".
 logLevel: info
 # "text", or "json" for one object on each line.

@@ -15,4 +15,6 @@ pub struct Config {
     pub identity: String,
     /// The namespace that the operator runs in, which holds the leader Lease.
     pub own_namespace: String,
+    /// How many clusters may roll to a new default image at a time. At least 1.
+    pub max_concurrent_upgrades: usize,
 }

@@ -4,6 +4,7 @@
 //! as usual. The check has no state of its own: the StatefulSet has the present image, and what is
 //! known about its release.
 
+pub(crate) mod queue;
 pub(crate) mod secrets;
 mod status;
 

@@ -1,6 +1,7 @@
 //! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its phases in order.
 
 mod act;
+mod claim;
 mod connections;
 pub(crate) mod context;
 mod credentials;
@@ -10,6 +11,7 @@ mod hold;
 mod jobs;
 mod observe;
 mod report;
+mod retention;
 mod security;
 
 use std::collections::BTreeMap;
@@ -25,6 +27,7 @@ use kube::runtime::events::Event;
 use rebalance::Rebalance;
 use shard_api::LeaderChangeCause;
 
+use self::claim::{Claim, DECLINED_INTERVAL};
 use self::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
 use crate::hibernation;
@@ -70,17 +73,39 @@ pub(crate) async fn reconcile(
 ) -> Result<Action, ReconcileError> {
     let mut memory = context.take_memory(&object);
     if object.meta().deletion_timestamp.is_some() {
+        context.infrastructure.upgrades().release(&name_of(&object));
         return Ok(Action::await_change());
     }
     let mut reconcile = Reconcile { context: &context, object: &object, memory: &mut memory };
-    let result = within(MAX_RECONCILE, Box::pin(reconcile.run())).await;
-    let result = within(MAX_RECONCILE, Box::pin(reconcile.write_report(result))).await;
+    let result = match within(MAX_RECONCILE, Box::pin(reconcile.claim())).await {
+        Ok(Claim::Held) => reconcile.run_and_report().await,
+        Ok(Claim::Won(claimed)) => {
+            Reconcile { context: &context, object: &claimed, memory: &mut memory }
+                .run_and_report()
+                .await
+        }
+        Ok(Claim::Outdated) => Ok(Some(RETRY_DELAY)),
+        Ok(Claim::Foreign(_)) => {
+            context.infrastructure.upgrades().release(&name_of(&object));
+            Ok(Some(DECLINED_INTERVAL))
+        }
+        Err(error) => Err(error),
+    };
     memory.failures = if result.is_ok() { 0 } else { memory.failures.saturating_add(1) };
     context.memories().insert(name_of(&object), memory);
     Ok(result?.map_or_else(Action::await_change, Action::requeue))
 }
 
 impl Reconcile<'_> {
+    /// Runs the phases, and writes their outcome. Returns when to reconcile again.
+    async fn run_and_report(&mut self) -> Result<Option<Duration>, ReconcileError> {
+        let result = within(MAX_RECONCILE, Box::pin(self.run())).await;
+        if matches!(result, Err(ReconcileError::Paused | ReconcileError::InvalidSpec(_))) {
+            self.context.infrastructure.upgrades().release(&name_of(self.object));
+        }
+        within(MAX_RECONCILE, Box::pin(self.write_report(result))).await
+    }
+
     /// Runs the phases. A failure drops `hosting`, which restarts the replacement timers.
     async fn run(&mut self) -> Result<Report, ReconcileError> {
         let mut objects = Box::pin(self.observe_objects()).await?;

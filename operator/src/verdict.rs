@@ -19,6 +19,8 @@ pub(crate) enum Verdict {
     Proceed,
     /// It keeps its image until its owner has decided all of these cases.
     Held(Vec<Case>),
+    /// It keeps its image until it is its turn, because other clusters are being upgraded.
+    Queued,
     /// It keeps its image until its pods have run, and have reported the cluster version.
     AwaitingStart,
     /// It keeps its image while its pods, which support the baseline, migrate to that.
@@ -41,7 +43,7 @@ impl Verdict {
 
     /// Whether a restore has to wait, because the cluster version must be raised first.
     pub(crate) const fn delays_restore(&self) -> bool {
-        !matches!(self, Self::Proceed | Self::Held(_))
+        !matches!(self, Self::Proceed | Self::Held(_) | Self::Queued)
     }
 }
 

@@ -2,7 +2,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "ringkv.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
 spec:
@@ -57,6 +57,10 @@ spec:
             {{- range .Values.watchNamespaces }}
             - --namespace
             - {{ . | quote }}
+            {{- end }}
+            {{- if gt (int .Values.maxConcurrentUpgrades) 1 }}
+            - --max-concurrent-upgrades
+            - {{ int .Values.maxConcurrentUpgrades | quote }}
             {{- end }}
             - --http
             - '[::]:8080'

@@ -1,6 +1,7 @@
 //! Shell. `ringkv operator`: runs the operator, which reconciles KvCluster resources.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 
 use ::operator::Config;
 use clap::Args;
@@ -29,6 +30,9 @@ pub(crate) struct OperatorArgs {
     /// Namespace of the leader election Lease [default: $POD_NAMESPACE or default]
     #[arg(long, value_name = "NAME")]
     own_namespace: Option<String>,
+    /// How many clusters may roll to a new --image at a time
+    #[arg(long, value_name = "COUNT", default_value = "1")]
+    max_concurrent_upgrades: NonZeroUsize,
     #[command(flatten)]
     pub(crate) log: LogOptions,
 }
@@ -55,6 +59,7 @@ pub(crate) fn run(args: OperatorArgs) -> Result<(), Failure> {
         http_address: args.http,
         identity: resolve(args.identity, "POD_NAME", "ringkv-operator"),
         own_namespace: resolve(args.own_namespace, "POD_NAMESPACE", "default"),
+        max_concurrent_upgrades: args.max_concurrent_upgrades.get(),
     };
     ::operator::run(config).map_err(Failure::from_process)
 }

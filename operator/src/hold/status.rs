@@ -64,6 +64,7 @@ impl Verdict {
         let mut changes = match self {
             Self::Proceed | Self::AwaitingStart => return status,
             Self::Held(cases) => held(cases, cluster, &status),
+            Self::Queued => return super::queue::report(status),
             Self::NeedsConsent(version) => unserved(*version, cluster),
             Self::Finalizing => {
                 let message = format!("the image changes after the migration, {progress}");

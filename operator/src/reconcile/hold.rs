@@ -1,9 +1,12 @@
 //! Shell. The step that maintains the Secrets, and then decides which image the cluster runs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crd::KvCluster;
+use shell::clock::since_boot;
 
+use super::context::name_of;
 use super::observe::Objects;
 use super::{BLOCKED_INTERVAL, POLL_INTERVAL, Reconcile};
 use crate::error::ReconcileError;
@@ -13,6 +16,9 @@ use crate::observed::ObservedState;
 use crate::security::secret_store;
 use crate::validate::ValidCluster;
 use crate::verdict::Verdict;
+
+/// The delay before a cluster asks again whether it is its turn to be upgraded.
+const QUEUE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl<'a> Reconcile<'a> {
     /// Returns the objects with the image that all later phases use.
@@ -39,6 +45,7 @@ impl<'a> Reconcile<'a> {
             check.present().map_or(cluster.supported_version, |it| it.supported_version);
         let present = Box::new(ValidCluster { supported_version, ..cluster.clone() });
         let (token, blocker) = self.maintain_secrets(resource, &present).await?;
+        let blocker = blocker.or(self.retain_credentials(&cluster, &observed).await.err());
 
         let mut unreadable = Vec::new();
         if check.is_upgrade() {
@@ -46,8 +53,14 @@ impl<'a> Reconcile<'a> {
             let found = secret_store::read_all(&api, secrets::names(&cluster).collect()).await?;
             unreadable = secrets::unreadable(&cluster, &found);
         }
-        let (verdict, cluster) = check.decide(unreadable);
+        let (mut verdict, mut cluster) = check.decide(unreadable);
+        let (name, stage) = (name_of(self.object), check.stage(&verdict));
+        let limit = self.context.config.max_concurrent_upgrades;
+        if self.context.infrastructure.upgrades().must_wait(&name, stage, limit, since_boot()) {
+            verdict = check.postpone(&mut cluster);
+        }
         match verdict {
+            Verdict::Queued => self.memory.security.requeue_within(QUEUE_INTERVAL),
             Verdict::Proceed | Verdict::AwaitingStart | Verdict::NeedsConsent(_) => {}
             // A user's Secrets are not watched.
             Verdict::Held(_) => self.memory.security.requeue_within(BLOCKED_INTERVAL),

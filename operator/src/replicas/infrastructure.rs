@@ -21,6 +21,7 @@ use self::cache::{Cache, State};
 use super::healing::Turn;
 use super::scheduling::has_room;
 use crate::error::api::is_forbidden;
+use crate::hold::queue::Queue;
 use crate::observed::{ObservedNode, ObservedState, ObservedVolume};
 use crate::view::View;
 
@@ -29,7 +30,7 @@ const MAX_MEASURED: usize = 16;
 /// How long a node's capacity measurement is reused.
 const MEASUREMENT_TTL: Duration = Duration::from_secs(15);
 
-/// Caches of the cluster-scoped objects, which all reconciles share.
+/// What the reconciles of all namespaces share: the cluster-scoped objects, and the turns.
 #[derive(Clone)]
 pub(crate) struct Infrastructure {
     nodes: watch::Receiver<Cache<ObservedNode>>,
@@ -39,6 +40,7 @@ pub(crate) struct Infrastructure {
     /// Whether each StorageClass allows expansion.
     classes: watch::Receiver<Cache<bool>>,
     turn: Arc<Mutex<Turn>>,
+    upgrades: Arc<Mutex<Queue>>,
 }
 
 /// A VolumeAttachment whose driver reports an error.
@@ -59,13 +61,19 @@ impl Infrastructure {
         let (classes, of_classes) = cache::new(Api::all(client.clone()), |it: &StorageClass| {
             Some(it.allow_volume_expansion == Some(true))
         });
-        let infrastructure = Self { nodes, volumes, attachments, classes, turn: Arc::default() };
+        let (turn, upgrades) = (Arc::default(), Arc::new(Mutex::new(Queue::new(since_boot()))));
+        let infrastructure = Self { nodes, volumes, attachments, classes, turn, upgrades };
         (infrastructure, join4(of_nodes, of_volumes, of_attachments, of_classes).map(drop))
     }
 
     /// Locks the [`Turn`]: the right to replace a volume, which one cluster holds at a time.
     pub(crate) fn turn(&self) -> MutexGuard<'_, Turn> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the queue of the clusters that are to get the operator's image.
+    pub(crate) fn upgrades(&self) -> MutexGuard<'_, Queue> {
+        self.upgrades.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until the first list of each kind has either succeeded or failed.

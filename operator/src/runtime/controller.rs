@@ -1,16 +1,19 @@
 //! Shell. Runs the controllers, which reconcile a cluster whenever one of its objects changes.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crd::KvCluster;
 use crd::api::ClusterName;
 use futures_util::{StreamExt, future, stream};
+use kube::api::ListParams;
 use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::watcher;
-use kube::{Client, Resource as _};
+use kube::{Client, Resource as _, ResourceExt as _};
 use shell::backoff::Backoff;
 use shell::clock::since_boot;
 use shell::drain::DrainToken;
@@ -46,14 +49,35 @@ pub(crate) async fn run(
     let (infrastructure, maintain) = Infrastructure::new(client);
     let namespaces = config.namespaces.iter().map(|namespace| Some(&**namespace));
     let all = config.namespaces.is_empty().then_some(None);
-    let (clusters, controllers): (Vec<_>, Vec<_>) = namespaces
-        .chain(all)
-        .map(|scope| controller(client, config, metrics, drain, scope, infrastructure.clone()))
+    let scopes: Vec<Option<&str>> = namespaces.chain(all).collect();
+    let (clusters, controllers): (Vec<_>, Vec<_>) = scopes
+        .iter()
+        .map(|scope| controller(client, config, metrics, drain, *scope, infrastructure.clone()))
         .unzip();
+    let listing = expect_clusters(client, &scopes, &infrastructure);
     tokio::select! {
         _ = future::join_all(controllers) => {}
-        _ = future::join(maintain, track_backlog(&clusters, metrics)) => {}
+        _ = future::join3(maintain, listing, track_backlog(&clusters, metrics)) => {}
     }
+}
+
+/// Tells the queue of upgrades which clusters exist. The controllers' caches cannot, because an
+/// empty one may still be loading.
+async fn expect_clusters(client: &Client, scopes: &[Option<&str>], shared: &Infrastructure) {
+    let mut names = BTreeSet::new();
+    for scope in scopes {
+        match api::<KvCluster>(client, *scope).list_metadata(&ListParams::default()).await {
+            Ok(found) => names.extend(found.iter().map(|it| ClusterName {
+                namespace: it.namespace().unwrap_or_default(),
+                name: it.name_any(),
+            })),
+            Err(error) => {
+                tracing::warn!(%error, "cannot list the clusters, so their upgrades start later");
+                return;
+            }
+        }
+    }
+    shared.upgrades().expect(names);
 }
 
 /// Keeps the backlog, the list of clusters that await a reconcile, up to date. Never returns.
@@ -116,11 +140,17 @@ type ControllerResult<E> =
 
 fn record_outcome<E: Display>(context: &Context, outcome: ControllerResult<E>) {
     let outcome = match outcome {
-        Ok(_) => "done",
+        Ok((ObjectRef { namespace, name, .. }, _)) => {
+            let cluster = ClusterName { namespace: namespace.unwrap_or_default(), name };
+            let own = &context.config.own_namespace;
+            let is_foreign = context.memories().get(&cluster).is_some_and(|it| it.is_foreign(own));
+            if is_foreign { "declined" } else { "done" }
+        }
         Err(controller::Error::ObjectNotFound(cluster)) => {
             let (namespace, name) = (cluster.namespace.unwrap_or_default(), cluster.name);
             let gone = ClusterName { namespace, name };
             context.memories().remove(&gone);
+            context.infrastructure.upgrades().forget(&gone);
             context.metrics.status.forget(&gone);
             context.metrics.replication.forget(&gone);
             context.metrics.backup.forget(&gone);

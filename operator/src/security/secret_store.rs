@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crd::PvcRetention;
 use crd::names::CLUSTER_LABEL;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -15,6 +16,10 @@ use crate::build::managed_secret;
 use crate::error::ReconcileError;
 use crate::kubernetes::owner;
 use crate::validate::ValidCluster;
+
+/// The Secrets that are kept whenever the volumes are. The others are derived from them.
+pub(crate) const RETAINED: [Kind; 4] =
+    [Kind::Record, Kind::PublishedCas, Kind::Token, Kind::Password];
 
 /// The Secrets that were found under the operator's names.
 pub(crate) struct FoundSecrets<'a> {
@@ -77,13 +82,43 @@ impl<'a> FoundSecrets<'a> {
         }
     }
 
-    /// Whether the Secret has these contents, the cluster's label and its owner reference.
+    /// Whether the Secret has these contents, the cluster's label and, unless it may be
+    /// [retained](RETAINED), its owner reference.
     pub(crate) fn is_current(&self, kind: Kind, contents: &Data) -> bool {
         self.found.get(&kind).is_some_and(|found| {
             data(found) == *contents
                 && found.labels().get(CLUSTER_LABEL) == Some(&self.cluster.name)
-                && found.owner_references().iter().any(|it| it.uid == self.cluster.uid)
+                && (RETAINED.contains(&kind) || self.is_owned(found))
         })
+    }
+
+    fn is_owned(&self, secret: &Secret) -> bool {
+        secret.owner_references().iter().any(|it| it.uid == self.cluster.uid)
+    }
+
+    /// The cluster's Secrets that have its owner reference, or those that lack it.
+    pub(crate) fn with_ownership(&self, is_owned: bool) -> impl Iterator<Item = Kind> {
+        let kinds = self.found.iter().filter(move |(_, found)| self.is_owned(found) == is_owned);
+        kinds.map(|(kind, _)| *kind).filter(|kind| self.check_owner(*kind).is_ok())
+    }
+
+    /// Adds or removes the cluster's owner reference. Fails if the Secret has changed meanwhile.
+    pub(crate) async fn set_ownership(
+        &self,
+        api: &Api<Secret>,
+        kind: Kind,
+        is_owned: bool,
+    ) -> Result<(), ReconcileError> {
+        let Some(found) = self.found.get(&kind) else { return Ok(()) };
+        let (name, desired) = (found.name_any(), self.desired(kind, &Data::new()));
+        let others = found.owner_references().iter().filter(|it| it.uid != self.cluster.uid);
+        let owners = others.chain(desired.owner_references().iter().filter(|_| is_owned));
+        let patch = Patch::Merge(json!({ "metadata": {
+            "resourceVersion": found.resource_version(),
+            "ownerReferences": Vec::from_iter(owners),
+        } }));
+        let result = api.patch(&name, &PatchParams::default(), &patch).await;
+        result.map(drop).map_err(ReconcileError::context(format!("set the owner of Secret {name}")))
     }
 
     /// Writes a Secret. Fails if it was created or changed since it was read.
@@ -93,7 +128,14 @@ impl<'a> FoundSecrets<'a> {
         kind: Kind,
         contents: &Data,
     ) -> Result<(), ReconcileError> {
-        let desired = self.desired(kind, contents);
+        let mut desired = self.desired(kind, contents);
+        // Only `set_ownership` changes whether an existing one is retained.
+        let policy = self.cluster.spec.pvc_retention_policy.when_deleted;
+        if RETAINED.contains(&kind)
+            && (policy == PvcRetention::Retain || self.found.contains_key(&kind))
+        {
+            desired.metadata.owner_references = None;
+        }
         let name = desired.name_any();
         let result = match self.found.get(&kind) {
             None => api.create(&PostParams::default(), &desired).await,
@@ -149,7 +191,10 @@ fn replacement(found: &Secret, desired: &Secret) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
     use super::*;
+    use crate::tests::{client, merge};
     use crate::validate::tests::valid;
 
     fn contents(key: &str) -> Data {
@@ -181,7 +226,43 @@ mod tests {
             let found = FoundSecrets { cluster: &cluster, found: [(Kind::Record, secret)].into() };
             assert_eq!(found.check_owner(Kind::Record).is_ok(), is_ours, "{metadata}");
             assert_eq!(found.contents().len(), usize::from(is_ours));
-            assert!(!found.is_current(Kind::Record, &Data::new()), "an orphan must be adopted");
+            assert_eq!(found.with_ownership(false).count(), usize::from(is_ours));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_credentials_are_retained_and_a_recreated_cluster_adopts_them() {
+        for (kind, policy, is_owned) in [
+            (Kind::Password, "Retain", false),
+            (Kind::Record, "Retain", false),
+            (Kind::Password, "Delete", true),
+            (Kind::Users, "Retain", true),
+        ] {
+            let stored = Arc::new(Mutex::new(json!({})));
+            let state = Arc::clone(&stored);
+            let api = Api::default_namespaced(client(move |method, _, sent| {
+                let mut secret = state.lock().unwrap();
+                if method != "GET" {
+                    merge(&mut secret, sent);
+                }
+                (200, secret.clone())
+            }));
+            let mut cluster = valid(&json!({ "pvcRetentionPolicy": { "whenDeleted": policy } }));
+            let absent = FoundSecrets { cluster: &cluster, found: BTreeMap::new() };
+            absent.write(&api, kind, &contents("key")).await.unwrap();
+            let found = FoundSecrets::live(&cluster, &[kind], &api).await.unwrap();
+            assert_eq!(Vec::from_iter(found.with_ownership(is_owned)), [kind], "{policy}");
+
+            for is_owned in [true, false] {
+                let found = FoundSecrets::live(&cluster, &[kind], &api).await.unwrap();
+                found.set_ownership(&api, kind, is_owned).await.unwrap();
+                let owners = stored.lock().unwrap()["metadata"]["ownerReferences"].clone();
+                assert_eq!(owners.as_array().unwrap().len(), usize::from(is_owned));
+            }
+            cluster.uid = "recreated".to_owned();
+            let found = FoundSecrets::live(&cluster, &[kind], &api).await.unwrap();
+            assert_eq!(found.contents()[&kind], contents("key"));
+            assert_eq!(found.is_current(kind, &contents("key")), RETAINED.contains(&kind));
         }
     }
 }

@@ -381,6 +381,10 @@ impl Bench {
         for suffix in ["ca", "ca-keys", "router-users"].into_iter().filter(|_| found.is_some()) {
             form.remove(&format!("secrets/{CLUSTER}-{suffix}"));
         }
+        // The credentials are retained with the volumes.
+        for suffix in ["auth", "internal", "ca", "ca-keys"].iter().filter(|_| found.is_none()) {
+            form.remove(&format!("secrets/{CLUSTER}-{suffix}"));
+        }
         let wrong = match (expected, state.size()) {
             (Some(expected), _) => differences(expected, &form),
             (None, Some(_)) => Vec::new(),

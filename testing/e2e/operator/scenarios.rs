@@ -54,7 +54,8 @@ impl Bench {
         let reported = self.resource().await?["status"].clone();
         ensure!(reported["readyReplicas"] != 3, "the status describes the old cluster: {reported}");
         // The new cluster must create its own objects instead of reusing the old ones.
-        let secret = namespaced_path(&self.namespace, "secrets", &format!("{CLUSTER}-internal"));
+        let name = format!("{CLUSTER}-saved-credentials");
+        let secret = namespaced_path(&self.namespace, "secrets", &name);
         self.wait_for("the new cluster owns the Secret", &secret, |secret| {
             secret["metadata"]["ownerReferences"][0]["uid"] == uid
         })

@@ -41,6 +41,7 @@ impl FakeApiServer {
             http_address: ([127, 0, 0, 1], 0).into(),
             identity: identity.to_owned(),
             own_namespace: "ringkv".to_owned(),
+            max_concurrent_upgrades: 1,
         };
         let api_server = self.clone();
         Candidate::new(client(move |method, _, sent| api_server.respond(method, sent)), &config)

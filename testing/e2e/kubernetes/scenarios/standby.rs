@@ -1,12 +1,14 @@
-//! Shell. Leader election: a standby operator takes over when the leader is killed.
+//! Shell. Leader election: a standby operator takes over when the leader is killed. An operator in
+//! another namespace stands back until a cluster is handed over.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::slow;
+use super::{slow, small};
 use crate::harness::cluster::Cluster;
+use crate::harness::helm::helm;
 use crate::harness::kubectl::Kubectl;
 use crate::harness::load::{self, Load};
 use crate::harness::namespace::exclusive_scenario;
@@ -48,6 +50,35 @@ fn a_standby_operator_takes_over_during_a_rebalance() -> anyhow::Result<()> {
         println!("    {} was killed, {} leads", pod::name(&first), pod::name(&next));
         cluster.wait_settled(3)?;
         load.finish().map(drop)
+    })
+}
+
+#[test]
+fn a_second_operator_stands_back_until_the_cluster_is_handed_over() -> anyhow::Result<()> {
+    exclusive_scenario("second-operator", |namespace| {
+        let (settings, own) = (namespace.settings, namespace.name.clone());
+        let cluster = Cluster::start(namespace, "demo", &small(1))?;
+        // The policy admits the operator's namespace, so two operators would take turns writing it.
+        let policies = || namespace.kubectl.list(&["networkpolicies", &cluster.selector()]);
+        let before = policies()?;
+        let off = json!({ "enabled": false });
+        let values = json!({ "watchNamespaces": [own], "crds": off, "admissionPolicy": off });
+        operator::install(settings, &own, &values)?;
+        let _installed = Undo::new("cannot uninstall the second operator", move || {
+            helm(settings, &["uninstall", operator::RELEASE, "--namespace", &own]).map(drop)
+        });
+        cluster.wait_warning("ManagedByAnotherOperator")?;
+        let status = &cluster.get()?["status"];
+        ensure!(status["operatorNamespace"] == operator::NAMESPACE, "{status}");
+        ensure!(policies()? == before, "the second operator has written a NetworkPolicy");
+
+        let patch = json!({ "status": { "operatorNamespace": namespace.name } });
+        cluster.kubectl.patch(&["kvcluster", "demo", "--subresource=status"], &patch)?;
+        cluster.patch_spec(&json!({ "replaceAfterSeconds": 77 }))?;
+        let status = &cluster.wait_settled(1)?["status"];
+        ensure!(status["operatorNamespace"] == namespace.name, "{status}");
+        ensure!(policies()? != before, "the policies do not admit the second operator");
+        cluster.delete()
     })
 }
 

@@ -7,7 +7,7 @@ use super::small;
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::{Namespace, scenario};
-use crate::harness::wait;
+use crate::harness::{secrets, wait};
 
 #[test]
 fn volumes_expand_if_the_storage_class_allows_it() -> anyhow::Result<()> {
@@ -63,6 +63,53 @@ fn pvcs_follow_the_retention_policy() -> anyhow::Result<()> {
         cluster.wait_settled(2)?;
         cluster.delete()?;
         cluster.wait_pvcs(0..0)
+    })
+}
+
+#[test]
+fn credentials_are_kept_whenever_the_volumes_are() -> anyhow::Result<()> {
+    scenario("kept-credentials", |namespace| {
+        let kubectl = &namespace.kubectl;
+        let credentials = || {
+            [("demo-auth", "password"), ("demo-internal", "token"), ("demo-ca", "ca.crt")]
+                .into_iter()
+                .map(|(name, key)| secrets::text(kubectl, name, key))
+                .collect::<anyhow::Result<Vec<String>>>()
+        };
+        let set_policy = |cluster: &Cluster, policy: &str| {
+            cluster.patch_spec(&json!({ "pvcRetentionPolicy": { "whenDeleted": policy } }))?;
+            wait::until(&format!("the owners follow {policy}"), SETTLE_TIMEOUT, || {
+                let secrets = ["secret/demo-auth", "secret/demo-ca", "secret/demo-ca-keys"];
+                let others = ["secret/demo-internal", "pvc/data-demo-0"];
+                for object in kubectl.list(&[&secrets[..], &others].concat())? {
+                    let is_owned = object["metadata"]["ownerReferences"][0].is_object();
+                    ensure!(is_owned == (policy == "Delete"), "{}", object["metadata"]);
+                }
+                Ok(())
+            })
+        };
+        let wait_left = |cluster: &Cluster, n_secrets: usize| {
+            wait::until("the cluster's objects are collected", SETTLE_TIMEOUT, || {
+                let n_left = kubectl.list(&["secrets,pods", &cluster.selector()])?.len();
+                ensure!(n_left == n_secrets, "{n_left} Secrets and pods are left");
+                Ok(())
+            })
+        };
+        let mut spec = small(1);
+        (spec["auth"], spec["tls"]) = (json!({}), json!({}));
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        let before = credentials()?;
+        set_policy(&cluster, "Delete")?;
+        set_policy(&cluster, "Retain")?;
+        cluster.delete()?;
+        wait_left(&cluster, 4)?;
+
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        cluster.wait_condition("Tls", "True", SETTLE_TIMEOUT)?;
+        ensure!(credentials()? == before, "the recreated cluster has other credentials");
+        set_policy(&cluster, "Delete")?;
+        cluster.delete()?;
+        wait_left(&cluster, 0)
     })
 }
 

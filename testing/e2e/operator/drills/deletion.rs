@@ -122,11 +122,10 @@ async fn apply_remedy(it: &Installation, target: &Target) -> anyhow::Result<()> 
     let name = text(&target.object["metadata"]["name"]);
     let is_issued = it.profile.spec()["tls"]["clients"]["secretName"].is_null();
     match &*target.kind {
-        // No status is left to give advice. The new cluster generates a new password and new CAs.
+        // No status is left to give advice. The clients keep their password and CAs.
         "kvclusters" => {
             it.bench.create(CLUSTER, &it.profile.spec()).await?;
-            it.wait_healthy().await?;
-            it.hand_out_credentials().await
+            it.wait_healthy().await
         }
         "secrets" if it.supplied.contains_key(&*name) => {
             advice(it, &format!("Secret {name} "), "does not exist; create it").await?;
