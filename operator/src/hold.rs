@@ -5,6 +5,7 @@
 //! known about its release.
 
 mod choices;
+pub(crate) mod queue;
 pub(crate) mod secrets;
 mod status;
 

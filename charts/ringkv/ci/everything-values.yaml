@@ -64,3 +64,4 @@ podMonitor:
   interval: 10s
   labels:
     release: prometheus
+maxConcurrentUpgrades: 3

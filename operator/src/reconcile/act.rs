@@ -183,7 +183,14 @@ mod tests {
         let (image, namespaces, identity, own_namespace) = Default::default();
         let http_address = ([127, 0, 0, 1], 0).into();
         Context {
-            config: Config { image, namespaces, http_address, identity, own_namespace },
+            config: Config {
+                image,
+                namespaces,
+                http_address,
+                identity,
+                own_namespace,
+                max_concurrent_upgrades: 1,
+            },
             watched: Watched::new(&client, None).0,
             infrastructure: Infrastructure::new(&client).0,
             metrics: Metrics::new(),

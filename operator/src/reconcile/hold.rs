@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crd::KvCluster;
+use shell::clock::since_boot;
 
+use super::context::name_of;
 use super::observe::Objects;
 use super::{BLOCKED_INTERVAL, POLL_INTERVAL, Reconcile};
 use crate::error::ReconcileError;
@@ -14,6 +17,9 @@ use crate::observed::ObservedState;
 use crate::security::secret_store;
 use crate::validate::ValidCluster;
 use crate::verdict::Verdict;
+
+/// The delay before a cluster asks again whether it is its turn to be upgraded.
+const QUEUE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl<'a> Reconcile<'a> {
     /// Returns the objects with the image that all later phases use.
@@ -40,14 +46,21 @@ impl<'a> Reconcile<'a> {
             check.present().map_or(cluster.supported_version, |it| it.supported_version);
         let present = Box::new(ValidCluster { supported_version, ..cluster.clone() });
         let (token, blocker) = self.maintain_secrets(resource, &present).await?;
+        let blocker = blocker.or(self.retain_credentials(&cluster, &observed).await.err());
 
         let mut found = BTreeMap::new();
         if check.is_upgrade() {
             let api = api(&self.context.client, Some(&cluster.namespace));
             found = secret_store::read_all(&api, secrets::names(&cluster).collect()).await?;
         }
-        let (verdict, cluster) = check.decide(&found);
+        let (mut verdict, mut cluster) = check.decide(&found);
+        let (name, stage) = (name_of(self.object), check.stage(&verdict));
+        let limit = self.context.config.max_concurrent_upgrades;
+        if self.context.infrastructure.upgrades().must_wait(&name, stage, limit, since_boot()) {
+            verdict = check.postpone(&mut cluster);
+        }
         match verdict {
+            Verdict::Queued => self.memory.security.requeue_within(QUEUE_INTERVAL),
             Verdict::Proceed | Verdict::AwaitingStart | Verdict::NeedsConsent(_) => {}
             // A user's Secrets are not watched.
             Verdict::Held(_) => self.memory.security.requeue_within(BLOCKED_INTERVAL),

@@ -343,6 +343,8 @@ pub mod condition_reasons {
     pub const UNREADABLE_SECRET: &str = "UnreadableSecret";
     /// UpgradeHeld: fields are unset whose defaults differ from those of the earlier release.
     pub const DEFAULTS_CHANGED: &str = "DefaultsChanged";
+    /// Not Progressing: the cluster waits for its turn to get the operator's new image.
+    pub const UPGRADE_QUEUED: &str = "UpgradeQueued";
     /// SettingsErased: the message lists the fields, with their last values.
     pub const FIELDS_PRUNED: &str = "FieldsPruned";
     /// Progressing: a storage pod is restarting.
