@@ -60,22 +60,30 @@ impl ConditionState {
     ) -> Condition {
         let status = if self.is_true { "True" } else { "False" };
         let known = before.condition(condition_type).filter(|known| known.status == status);
-        let mut message = self.message;
         let is_held = condition_type == ConditionType::UpgradeHeld;
         let limit = if is_held { MAX_DECISIONS } else { MAX_MESSAGE };
-        if let Some((end, _)) = message.char_indices().nth(limit) {
-            message.truncate(end);
-            message.push_str("...");
-        }
         Condition {
             type_: condition_type.as_str().to_owned(),
             status: status.to_owned(),
             reason: self.reason.to_owned(),
-            message,
+            message: truncated_to(self.message, limit),
             observed_generation: generation,
             last_transition_time: known.map_or(now, |known| &known.last_transition_time).clone(),
         }
     }
+}
+
+/// Shortens a message to the length that a condition allows.
+pub(crate) fn truncated(message: String) -> String {
+    truncated_to(message, MAX_MESSAGE)
+}
+
+fn truncated_to(mut message: String, limit: usize) -> String {
+    if let Some((end, _)) = message.char_indices().nth(limit) {
+        message.truncate(end);
+        message.push_str("...");
+    }
+    message
 }
 
 /// Derives `Ready`, `Reconciling` and `Stalled` from the other conditions, by the conventions of

@@ -16,6 +16,7 @@ use shard_api::LeaderChangeCause;
 use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
 use crate::quantity::from_bytes;
+use crate::replicas::factor;
 use crate::upgrade::stage_of;
 use crate::validate::ValidCluster;
 
@@ -102,20 +103,51 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
     Some(Event { secondary: Some(pod), ..normal(reason, action, &note) })
 }
 
-/// Returns a warning if a new spec lowers or omits the replication factor.
-pub(crate) fn of_replication_factor(
-    cluster: &ValidCluster,
-    before: &KvClusterStatus,
-) -> Option<Event> {
-    if cluster.spec.copies.is_none() && cluster.replication_factor > 1 {
-        let note = "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
-                    it to 3, or to 1 to delete two of them";
-        let is_new = before.observed_generation != cluster.generation;
-        return is_new.then(|| warning("ReplicationFactorKept", "Replicate", note));
+/// Returns an event if the replication factor has changed, or that is announced or called off.
+fn of_replication_factor(before: &KvClusterStatus, after: &KvClusterStatus) -> Option<Event> {
+    let action = "Replicate";
+    if let Some(removal) = &after.replica_removal {
+        let is_new = before.replica_removal != after.replica_removal;
+        return is_new.then(|| warning("ReplicaRemovalScheduled", action, &removal.to_string()));
     }
-    let note = "spec.copies is 1: two of the three replicas of each shard are being deleted";
-    let is_lowered = cluster.replication_factor == 1 && before.is_replicated();
-    is_lowered.then(|| warning("ReplicationFactorLowered", "Replicate", note))
+    match (before.is_replicated(), after.is_replicated()) {
+        _ if factor::is_new(before) => None,
+        (true, false) => {
+            let note = "the replication factor is now 1: two of the three replicas of each shard \
+                        are being deleted, and the loss of a volume then loses data";
+            Some(warning("ReplicationFactorLowered", action, note))
+        }
+        (false, true) => {
+            let note = "the replication factor is now 3: each shard gets two more replicas, as \
+                        soon as the volumes have room for them";
+            Some(normal("ReplicationFactorRaised", action, note))
+        }
+        _ => before.replica_removal.as_ref().map(|_| {
+            normal(
+                "ReplicationFactorKept",
+                action,
+                "the announced deletion of replicas is canceled",
+            )
+        }),
+    }
+}
+
+/// Returns the events for the start and the end of a pod's orderly replacement.
+fn of_operation(before: &KvClusterStatus, after: &KvClusterStatus) -> Vec<Event> {
+    let [old, new] = [before, after].map(|status| {
+        let operation = status.operation.as_ref()?;
+        Some((operation.kind, operation.pod.as_ref()?))
+    });
+    let event = |reason, (kind, pod)| {
+        normal(reason, format!("{kind:?}/{pod}"), &format!("{kind:?} of pod {pod}"))
+    };
+    // A replacement that turns into a fault ends with the event of that fault.
+    let has_failed = after
+        .condition(ConditionType::Degraded)
+        .is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE);
+    let ended = old.filter(|_| !has_failed).map(|it| event("OperationFinished", it));
+    let started = new.map(|it| event("OperationStarted", it));
+    ended.into_iter().chain(started).filter(|_| old != new).collect()
 }
 
 /// Returns a warning if a new spec has no `auth`, although the routers still require a login.
@@ -174,7 +206,8 @@ pub(crate) fn between(
     after: &KvClusterStatus,
     ended: Option<&RebalanceStatus>,
 ) -> Vec<Event> {
-    let mut events = Vec::new();
+    let mut events = of_operation(before, after);
+    events.extend(of_replication_factor(before, after));
     let changed = |of| {
         let (old, new) = (before.condition(of), after.condition(of)?);
         let is_same = old.is_some_and(|old| old.status == new.status && old.reason == new.reason);

@@ -78,7 +78,9 @@ pub(crate) fn stopped_status(
         selector: Some(String::new()),
         autoscaler_resume_time: None,
         servers: Vec::new(),
+        operation: None,
         volume_replacements: Vec::new(),
+        replica_removal: None,
         ..before.clone()
     };
     let kept = [Restored, StartedEmpty, BackedUp].map(ConditionType::as_str);

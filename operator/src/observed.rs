@@ -37,6 +37,7 @@ pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, Vol
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
 use crate::quota::Demand;
+use crate::replicas::factor::FactorDelay;
 use crate::verdict::Verdict;
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.
@@ -101,6 +102,10 @@ pub(crate) struct ObservedState {
     pub(crate) storage_classes: Option<Arc<BTreeMap<String, bool>>>,
     /// Whether the stored status has a `pendingStorageClass`.
     pub(crate) is_changing_class: bool,
+    /// The pod of the stored operation.
+    pub(crate) replaced_pod: Option<String>,
+    /// Why the replication factor is not yet the one that the spec asks for.
+    pub(crate) factor_delay: Option<FactorDelay>,
     /// The size in bytes to which the volumes must grow, because one has been short of space.
     pub(crate) growth: Option<u128>,
     /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. If

@@ -4,6 +4,8 @@
 //! number of storage pods, which pod to replace now, and which PVC to delete. Moving data between
 //! shards is planned separately, by the coordinator.
 
+mod admission;
+mod finalization;
 mod healing;
 mod scale_in;
 
@@ -137,10 +139,7 @@ impl<'a> View<'a> {
         let steps = pvcs.flat_map(|(pod_name, pvc)| {
             [self.metadata_step(pod_name, pvc), self.pvc_step(pod_name, pvc, n_pods, size)]
         });
-        let is_held = self.observed.rollout.restart_refusal.is_some()
-            || self.observed.rollout.are_routers_rolling()
-            || self.unproven_image().is_some();
-        let pod_step = self.pod_step().filter(|step| !is_held || step.restart().is_none());
+        let pod_step = self.pod_step().filter(|step| self.admits(step));
         let steps = steps.chain([mark, pod_step]).flatten().collect();
         Plan { members: self.members(), n_pods, steps, outdated_pods: self.outdated_pods().count() }
     }

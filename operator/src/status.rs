@@ -3,6 +3,7 @@
 mod balance;
 mod colocation;
 mod health;
+mod operation;
 mod recovery;
 mod replication;
 mod rollout;
@@ -10,54 +11,85 @@ mod routine;
 mod volumes;
 
 use crd::{
-    ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary,
-    condition_reasons as reason,
+    ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, Operation, OperationKind, RebalanceStatus,
+    ShardSummary, condition_reasons as reason,
 };
 use handoff::Incarnation;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus, UpgradeStage};
+use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus};
 
 pub(crate) use self::balance::balance_request;
-pub(crate) use self::routine::has_routine_deadline;
+pub(crate) use self::replication::min_in_sync_replicas;
 pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
+use crate::plan::{Plan, Step};
 use crate::upgrade::version_status;
 use crate::view::View;
 
 const NO_ROUTER: &str = "no router is ready, so clients cannot connect; check the router pods";
 
-/// Work that remains on pods and volumes, apart from rebalancing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The result of a plan, as far as the status shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) outdated_pods: usize,
     pub(crate) growing_volumes: usize,
+    /// The operation that a step begins or continues, and its pod.
+    pub(crate) replacement: Option<(OperationKind, String)>,
     /// Whether a StatefulSet or Deployment was just changed, and the cache does not show it yet.
     pub(crate) is_workload_stale: bool,
 }
 
-impl View<'_> {
+impl Pending {
+    pub(crate) fn of(plan: &Plan<'_>, is_workload_stale: bool) -> Self {
+        let growing = plan.steps.iter().filter(|step| matches!(step, Step::ExpandPvc { .. }));
+        let replacement = plan.steps.iter().find_map(Step::operation);
+        Self {
+            outdated_pods: plan.outdated_pods,
+            growing_volumes: growing.count(),
+            replacement: replacement.map(|(kind, pod)| (kind, pod.to_owned())),
+            is_workload_stale,
+        }
+    }
+}
+
+/// Describes a cluster after a reconcile. It reads the plan's result, and no plan can call it.
+pub(crate) struct Reporter<'a> {
+    view: View<'a>,
+    pending: Pending,
+    /// The stored status.
+    before: &'a KvClusterStatus,
+    now: &'a Time,
+    operation: Option<Operation>,
+}
+
+impl<'a> Reporter<'a> {
+    pub(crate) fn new(
+        view: View<'a>,
+        pending: Pending,
+        before: &'a KvClusterStatus,
+        now: &'a Time,
+    ) -> Self {
+        let reporter = Self { view, pending, before, now, operation: None };
+        Self { operation: reporter.current_operation(), ..reporter }
+    }
+
     /// Builds the status, without the ring document and the attempted moves. Conditions whose
     /// status is unchanged keep their transition times.
-    pub(crate) fn status(
-        &self,
-        pending: Pending,
-        before: &KvClusterStatus,
-        now: &Time,
-    ) -> KvClusterStatus {
+    pub(crate) fn status(&self) -> KvClusterStatus {
+        let Self { before, now, .. } = *self;
         // Count only desired shards: a shard that is leaving may be ready too.
         let ready = self.of_role(ShardRole::Member).filter(|one| one.ready);
-        let ready = ready.filter(|one| self.is_desired(&one.name)).count();
-        let spread = self.spread(before);
-        let [available, progressing, degraded] =
-            self.main_conditions(pending, spread.as_ref(), before, now);
-        let activity = match &self.ring.rebalance {
+        let ready = ready.filter(|one| self.view.is_desired(&one.name)).count();
+        let spread = self.spread();
+        let [available, progressing, degraded] = self.main_conditions(spread.as_ref());
+        let activity = match &self.view.ring.rebalance {
             Some(rebalance) if progressing.reason == reason::SCALING => {
                 format!("Scaling {} to {}", rebalance.from, rebalance.to)
             }
             _ if progressing.is_true => progressing.reason.to_owned(),
             _ => "Running".to_owned(),
         };
-        let (generation, in_sync) = (self.cluster.generation, self.min_in_sync_replicas());
+        let (generation, in_sync) = (self.view.cluster.generation, min_in_sync_replicas(self.view));
         let conditions = [
             (ConditionType::Available, available),
             (ConditionType::Progressing, progressing),
@@ -66,28 +98,34 @@ impl View<'_> {
         ];
         let spread = spread.map(|state| (ConditionType::Spread, state));
         let colocated = self.colocated().map(|state| (ConditionType::Colocated, state));
-        let growth = self.auto_growth().map(|state| (ConditionType::AutoGrowth, state));
-        let (selector, autoscaler_resume_time) = self.autoscaler_selector(before, now);
+        let growth = self.view.auto_growth().map(|state| (ConditionType::AutoGrowth, state));
+        let (selector, autoscaler_resume_time) = self.autoscaler_selector();
         let status = KvClusterStatus {
             observed_generation: generation,
-            cluster_id: Some(self.cluster.id.to_string()),
+            cluster_id: Some(self.view.cluster.id.to_string()),
             operator_version: before.operator_version.clone(),
             operator_namespace: before.operator_namespace.clone(),
-            version: self.observed.upgrade.as_ref().map(version_status),
-            replicas: to_i32(self.observed.pods.len()),
+            version: self.view.observed.upgrade.as_ref().map(version_status),
+            replicas: to_i32(self.view.observed.pods.len()),
             ready_replicas: to_i32(ready),
-            ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
-            copies: Some(format!("{in_sync}/{}", self.cluster.replication_factor)),
+            ready: Some(format!("{ready}/{}", self.view.cluster.spec.replicas)),
+            copies: Some(format!("{in_sync}/{}", self.view.cluster.replication_factor)),
             in_sync_copies: Some(to_i32(in_sync)),
             phase: Some(activity),
-            volume_size: self.observed.smallest_volume(&self.cluster.shards()).map(str::to_owned),
-            pending_storage_class: self.pending_class().cloned(),
+            operation: self.operation.clone(),
+            replica_removal: self.replica_removal().cloned(),
+            volume_size: self
+                .view
+                .observed
+                .smallest_volume(&self.view.cluster.shards())
+                .map(str::to_owned),
+            pending_storage_class: self.view.pending_class().cloned(),
             selector: Some(selector),
             autoscaler_resume_time,
             ring: None,
-            rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
-            balance: self.balance_status(before),
-            servers: self.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
+            rebalance: self.view.ring.rebalance.as_ref().map(rebalance_status),
+            balance: self.balance_status(),
+            servers: self.view.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
             colocated_databases: self.colocated_databases(),
             attempted_moves: Vec::new(),
             backup: before.backup.clone(),
@@ -99,7 +137,7 @@ impl View<'_> {
                 .chain(spread)
                 .chain(colocated)
                 .chain(growth)
-                .chain(self.started_empty(before).map(|it| (ConditionType::StartedEmpty, it)))
+                .chain(self.started_empty().map(|it| (ConditionType::StartedEmpty, it)))
                 .map(|(of, state)| state.condition(of, generation, before, now))
                 .collect(),
         };
@@ -107,41 +145,27 @@ impl View<'_> {
     }
 
     /// Builds `Available`, `Progressing` and `Degraded`.
-    fn main_conditions(
-        &self,
-        pending: Pending,
-        spread: Option<&ConditionState>,
-        before: &KvClusterStatus,
-        now: &Time,
-    ) -> [ConditionState; 3] {
+    fn main_conditions(&self, spread: Option<&ConditionState>) -> [ConditionState; 3] {
         let available = self.available();
-        if self.is_first_start(&available, before, now) {
+        if self.is_first_start(&available) {
             return [
                 ConditionState::no(reason::BOOTSTRAPPING, &available.message),
                 ConditionState::yes(reason::BOOTSTRAPPING, available.message),
                 ConditionState::no(reason::AS_SPECIFIED, self.warnings(None)),
             ];
         }
-        let progressing = self.progressing(pending, before, now);
-        let is_routine = match progressing.reason {
-            reason::BOOTSTRAPPING => self.is_being_created(before, now),
-            reason::ROLLING => self.is_routine_outage(now),
-            _ => false,
-        };
-        let missing_replicas = self.missing_replicas(before).filter(|_| !is_routine);
-        [available, progressing, self.degraded(missing_replicas, spread, now)]
+        [available, self.progressing(), self.degraded(spread)]
     }
 
     fn of_role(&self, role: ShardRole) -> impl Iterator<Item = &ShardStatus> {
-        self.ring.shards.iter().filter(move |one| one.role == role)
+        self.view.ring.shards.iter().filter(move |one| one.role == role)
     }
 
     /// Describes the unavailable shards that may own data, each with its cause.
     fn unavailable_shards(&self) -> Option<String> {
-        let listed = self.of_role(ShardRole::Member).chain(self.of_role(ShardRole::Leaving));
-        let unavailable = listed.filter(|one| !one.ready && self.is_listed(&one.name));
+        let unavailable = self.view.unavailable_shards();
         let (leaderless, others): (Vec<_>, Vec<_>) = unavailable.partition(|one| {
-            let group = self.observed.replication.groups.get(&one.name);
+            let group = self.view.observed.replication.groups.get(&one.name);
             group.is_some_and(|group| group.status.leader.is_none() && group.loss.is_none())
         });
         let others = others
@@ -155,9 +179,9 @@ impl View<'_> {
         if let Some(cause) = self.leaderless_cause(&shard.name) {
             return cause;
         }
-        let Some(pod) = self.observed.pods.get(&shard.name) else {
-            let set = &self.cluster.name;
-            return match &self.observed.rollout.failed_create {
+        let Some(pod) = self.view.observed.pods.get(&shard.name) else {
+            let set = &self.view.cluster.name;
+            return match &self.view.observed.rollout.failed_create {
                 Some(why) => format!("has no pod: {why}"),
                 None => format!("has no pod; see kubectl events --for statefulset/{set}"),
             };
@@ -170,7 +194,7 @@ impl View<'_> {
     }
 
     fn available(&self) -> ConditionState {
-        if !self.is_bootstrapped() {
+        if !self.view.is_bootstrapped() {
             let message = self.waiting_reason_or("bootstrapping the ring");
             return ConditionState::no(reason::BOOTSTRAPPING, message);
         }
@@ -183,7 +207,7 @@ impl View<'_> {
                 None => ConditionState::no(reason::SERVERS_UNAVAILABLE, unavailable),
             };
         }
-        if self.observed.routers_available == 0 {
+        if self.view.observed.routers_available == 0 {
             return ConditionState::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
         if let Some(outage) = self.outage() {
@@ -192,131 +216,63 @@ impl View<'_> {
         ConditionState::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
     }
 
-    fn progressing(
-        &self,
-        pending: Pending,
-        before: &KvClusterStatus,
-        now: &Time,
-    ) -> ConditionState {
-        let Pending { outdated_pods, growing_volumes, is_workload_stale } = pending;
-        if !self.is_bootstrapped() {
-            let message = self.waiting_reason_or("bootstrapping the ring");
-            return ConditionState::yes(reason::BOOTSTRAPPING, message);
-        }
-        if let Some(why) = self.blocking_problem() {
-            return ConditionState::no(reason::BLOCKED, why);
-        }
-        let colocating = self.colocated().filter(|it| it.reason == reason::COLOCATING);
-        if let Some(it) = colocating.filter(|_| self.ring.rebalance.is_none()) {
-            return ConditionState::yes(it.reason, it.message);
-        }
-        if let Some(rebalance) = self.ring.rebalance.as_ref().filter(|it| self.is_balancing(it)) {
-            let message = format!("balancing {} shards: {}", rebalance.to, progress(rebalance));
-            return ConditionState::yes(reason::BALANCING, message);
-        }
-        if self.is_scaling() {
-            return ConditionState::yes(reason::SCALING, self.scaling_progress());
-        }
-        if outdated_pods > 0 {
-            let is_routine = self.is_routine_outage(now);
-            let reason = if is_routine { reason::ROLLING } else { reason::RESTARTING };
-            return ConditionState::yes(reason, self.rollout_progress(outdated_pods));
-        }
-        let set = self.observed.stateful_set.as_ref();
-        if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
-            let message = "waiting for Kubernetes to observe the new spec";
-            return ConditionState::yes(reason::ROLLING, message);
-        }
-        if let Some(message) = self.class_progress() {
-            return ConditionState::yes(reason::CHANGING_CLASS, message);
-        }
-        if self.is_rollout_ending(before, now) {
-            return ConditionState::yes(reason::ROLLING, "waiting for the last storage pod");
-        }
-        if let Some(message) = self.replication_progress() {
-            let is_new = self.is_being_created(before, now);
-            let reason = if is_new { reason::BOOTSTRAPPING } else { reason::COPYING };
-            return ConditionState::yes(reason, message);
-        }
-        if self.is_restarting() {
-            return ConditionState::yes(reason::RESTARTING, "a storage pod is starting");
-        }
-        if let Some((pod, _)) = self.relocation() {
-            let message = format!("restarting pod {pod} to move it to another node");
-            return ConditionState::yes(reason::RESTARTING, message);
-        }
-        if !self.observed.are_routers_current {
-            let message = format!("Deployment {} is rolling out", self.cluster.names().router());
-            return ConditionState::yes(reason::ROLLING, message);
-        }
-        if let Some(upgrade) = &self.observed.upgrade
-            && upgrade.status.stage == UpgradeStage::Finalizing
+    /// Builds `Degraded` from the worst problem. Its message starts with any zone to wait for, and
+    /// with what is going to be deleted.
+    fn degraded(&self, spread: Option<&ConditionState>) -> ConditionState {
+        let mut worst = self.worst_problem(spread);
+        let zones = self.describe_zone_outage().filter(|_| worst.is_true);
+        let removal = self.replica_removal().map(ToString::to_string);
+        if let Some(first) = joined([zones, removal, self.volume_decisions()].into_iter().flatten())
         {
-            return ConditionState::yes(reason::FINALIZING, &upgrade.status.message);
-        }
-        if growing_volumes > 0 {
-            let message = format!("expanding {growing_volumes} volumes");
-            return ConditionState::yes(reason::GROWING_VOLUMES, message);
-        }
-        ConditionState::no(reason::AS_SPECIFIED, "the cluster matches its spec")
-    }
-
-    /// Builds `Degraded` from the worst problem. Its message starts with any volume decisions.
-    fn degraded(
-        &self,
-        missing_replicas: Option<String>,
-        spread: Option<&ConditionState>,
-        now: &Time,
-    ) -> ConditionState {
-        let mut worst = self.worst_problem(missing_replicas, spread, now);
-        if let Some(volumes) = self.volume_decisions() {
-            worst.message = format!("{volumes}; {}", worst.message);
+            worst.message = format!("{first}; {}", worst.message);
         }
         worst
     }
 
-    fn worst_problem(
-        &self,
-        missing_replicas: Option<String>,
-        spread: Option<&ConditionState>,
-        now: &Time,
-    ) -> ConditionState {
+    fn worst_problem(&self, spread: Option<&ConditionState>) -> ConditionState {
+        let is_shard_restarting = self.explains_unavailable_shards();
         if let Some(loss) = self.describe_data_loss() {
             return ConditionState::yes(reason::DATA_LOST, loss);
         }
         if let Some(refusals) = self.describe_refusals() {
             return ConditionState::yes(reason::ACCESS_REFUSED, refusals);
         }
-        if let Some(unavailable) = self.unavailable_shards().filter(|_| self.is_bootstrapped()) {
+        if let Some(unavailable) = self
+            .unavailable_shards()
+            .filter(|_| self.view.is_bootstrapped() && !is_shard_restarting)
+        {
             return ConditionState::yes(reason::SERVERS_UNAVAILABLE, unavailable);
         }
         if let Some(why) = self.blocking_problem() {
             return ConditionState::yes(reason::BLOCKED, why);
         }
-        if self.is_bootstrapped() && self.observed.routers_available == 0 {
+        if self.view.is_bootstrapped() && self.view.observed.routers_available == 0 {
             return ConditionState::yes(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
-        if let Some(missing) = missing_replicas {
+        if let Some(missing) = self.missing_replicas().filter(|_| !self.explains_missing_replicas())
+        {
             return ConditionState::yes(reason::COPIES_MISSING, missing);
         }
-        let serving = self.ring.shards.iter().filter(|one| one.ready);
+        let serving = self.view.ring.shards.iter().filter(|one| one.ready);
         let errors =
             serving.filter_map(|one| Some(format!("{}: {}", one.name, one.error.as_ref()?)));
         if let Some(unreadable) = joined(errors) {
             return ConditionState::yes(reason::DATA_UNREADABLE, unreadable);
         }
-        if let Some(why) = self.stuck_volume(now) {
+        if let Some(why) = self.stuck_volume() {
             return ConditionState::yes(reason::VOLUMES_CANNOT_GROW, why);
         }
         if let Some(unreachable) = self.unreachable_volumes() {
             return ConditionState::yes(reason::VOLUME_UNREACHABLE, unreachable);
         }
-        if let Some(outage) = self.outage() {
+        let is_lasting =
+            |it: &ConditionState| !is_shard_restarting || it.reason == reason::DISK_FULL;
+        if let Some(outage) = self.outage().filter(is_lasting) {
             return outage;
         }
         // During a rollout, the refusal may only say that the upgrade is not finished.
         let refused = self.colocated().filter(|it| it.reason == reason::COLOCATION_REFUSED);
-        if let Some(it) = refused.filter(|_| self.is_rolled_out()) {
+        if let Some(it) = refused.filter(|_| self.view.is_rolled_out()) {
             return ConditionState::yes(it.reason, it.message);
         }
         match spread.filter(|spread| !spread.is_true) {
@@ -328,7 +284,7 @@ impl View<'_> {
     }
 
     fn rebalancing(&self) -> ConditionState {
-        let Some(rebalance) = &self.ring.rebalance else {
+        let Some(rebalance) = &self.view.ring.rebalance else {
             return ConditionState::no(reason::AT_REST, "no rebalance is in progress");
         };
         let Rebalance { from, to, keys_moved, keys_total, .. } = rebalance;
@@ -342,73 +298,48 @@ impl View<'_> {
         if let Some(why) = self.terminating_pvc_problem().or_else(|| self.foreign_volumes()) {
             return Some(why);
         }
-        let serves = |name: &str| is_member(name) && self.shard(name).is_some_and(|one| one.ready);
-        let desired = self.cluster.shards().into_iter();
+        let serves =
+            |name: &str| is_member(name) && self.view.shard(name).is_some_and(|one| one.ready);
+        let desired = self.view.cluster.shards().into_iter();
+        let desired = desired.filter(|shard| self.replaced_pod() != Some(shard));
         let stuck = desired.filter(|shard| !serves(shard)).filter_map(|it| self.pod_failure(&it));
-        let stuck = stuck.chain(self.observed.replication.rejections.iter().cloned());
-        if let Some(stuck) = joined(stuck.chain(self.rollout_problem()).chain(self.class_refusal()))
-        {
+        let stuck = stuck.chain(self.view.observed.replication.rejections.iter().cloned());
+        let others = [self.rollout_problem(), self.view.class_refusal(), self.overdue_work()];
+        if let Some(stuck) = joined(stuck.chain(others.into_iter().flatten())) {
             return Some(stuck);
         }
-        let is_starting = self.ring.shards.iter().any(|one| one.incarnation.is_none());
-        let is_blocked = self.ring.state == ClusterState::Blocked && !is_starting;
-        let reasons =
-            self.ring.reasons.iter().filter(|_| is_blocked && self.unavailable_shards().is_none());
+        let is_starting = self.view.ring.shards.iter().any(|one| one.incarnation.is_none());
+        let is_blocked = self.view.ring.state == ClusterState::Blocked && !is_starting;
+        let reasons = self
+            .view
+            .ring
+            .reasons
+            .iter()
+            .filter(|_| is_blocked && self.unavailable_shards().is_none());
         let reasons = joined(reasons.cloned())?;
-        joined([reasons].into_iter().chain(self.observed.replication.scale_in_risks.clone()))
-    }
-
-    fn is_scaling(&self) -> bool {
-        let replicas = self.cluster.spec.replicas;
-        let in_ring = self.document.map_or(0, |document| document.members.len());
-        // The coordinator is also busy after a leader change, which moves no data.
-        let is_changing_ring = self.ring.is_balance_pending
-            || self.document.is_some_and(|document| {
-                document.tag_migration.is_some() || document.dead.iter().any(|it| !it.settled)
-            });
-        self.ring.rebalance.is_some()
-            || self.ring.state == ClusterState::Moving && is_changing_ring
-            || to_i32(in_ring) != replicas
-            || self.observed.stateful_set.as_ref().is_some_and(|set| set.replicas != replicas)
-            || self.ring.shards.iter().any(|one| one.role != ShardRole::Member)
-    }
-
-    fn scaling_progress(&self) -> String {
-        match &self.ring.rebalance {
-            Some(rebalance @ Rebalance { from, to, .. }) => {
-                format!("scaling from {from} to {to} shards: {}", progress(rebalance))
-            }
-            None => self.scale_in_hold().unwrap_or_else(|| {
-                self.waiting_reason_or(&format!("scaling to {} shards", self.cluster.spec.replicas))
-            }),
-        }
-    }
-
-    fn is_restarting(&self) -> bool {
-        let pods = &self.observed.pods;
-        to_i32(pods.len()) != self.cluster.spec.replicas
-            || pods.values().any(|pod| pod.is_terminating || !pod.is_ready)
-            // The reconcile that sees this deletes the pod, and the next one may be seconds away.
-            || pods.keys().any(|pod_name| self.is_pvc_terminating(pod_name))
+        joined([reasons].into_iter().chain(self.view.observed.replication.scale_in_risks.clone()))
     }
 
     fn pod_failure(&self, pod: &str) -> Option<String> {
-        Some(format!("{pod} is not running: {}", self.observed.pods.get(pod)?.failure.as_ref()?))
+        Some(format!(
+            "{pod} is not running: {}",
+            self.view.observed.pods.get(pod)?.failure.as_ref()?
+        ))
     }
 
     /// The first of these that exists: a pod failure, what the ring waits for, `otherwise`.
     fn waiting_reason_or(&self, otherwise: &str) -> String {
-        let stuck = self.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
-        let reason = || self.unread_volumes().or_else(|| self.ring.reasons.first().cloned());
+        let stuck = self.view.observed.pods.keys().find_map(|pod| self.pod_failure(pod));
+        let reason = || self.unread_volumes().or_else(|| self.view.ring.reasons.first().cloned());
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }
 
     /// Describes any lost data, and how to accept the loss.
     fn describe_data_loss(&self) -> Option<String> {
-        joined(self.ring.lost.iter().map(|lost| {
+        joined(self.view.ring.lost.iter().map(|lost| {
             let handoff::Shard { name: shard, incarnation } = &lost.shard;
             // A real time would change the status in every reconcile.
-            let restore = self.cluster.restore_shard_command(shard, "TIME_BEFORE_ACCEPTING");
+            let restore = self.view.cluster.restore_shard_command(shard, "TIME_BEFORE_ACCEPTING");
             let restore =
                 restore.map(|it| format!("Once the loss is accepted, `{it}` restores its keys. "));
             format!(
@@ -423,7 +354,7 @@ impl View<'_> {
 
     /// The kubectl command that accepts a data loss.
     fn accept_loss_command(&self, shard: &str, loss: Incarnation) -> String {
-        let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
+        let (name, namespace) = (&self.view.cluster.name, &self.view.cluster.namespace);
         format!(
             "kubectl annotate kvcluster {name} --namespace {namespace} --overwrite \
              {ACCEPT_DATA_LOSS}={shard}/{loss}"
@@ -437,7 +368,7 @@ impl View<'_> {
             ShardRole::Leaving => "Leaving",
             ShardRole::Retired => "Retired",
         };
-        let group = self.observed.replication.groups.get(&one.name);
+        let group = self.view.observed.replication.groups.get(&one.name);
         ShardSummary {
             leader: group.and_then(|group| group.last_leader.clone()),
             copies: group.map(replication::replica_states).unwrap_or_default(),

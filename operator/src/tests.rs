@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use crd::{FailedJob, SucceededJob};
+use crd::{FailedJob, KvClusterStatus, SucceededJob};
 use handoff::ClusterId;
 use http::{Request, Response};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -19,6 +19,7 @@ use crate::observed::{
     JobState, ObservedGroup, ObservedJob, ObservedNode, ObservedPod, ObservedPvc, ObservedState,
     ObservedStatefulSet, ObservedVolume,
 };
+use crate::status::{Pending, Reporter};
 use crate::validate::ValidCluster;
 use crate::validate::tests::{cluster, valid};
 use crate::view::View;
@@ -204,6 +205,17 @@ pub(crate) fn volume_on(key: &str, value: &str) -> ObservedVolume {
 
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
+impl View<'_> {
+    pub(crate) fn status(
+        self,
+        pending: Pending,
+        before: &KvClusterStatus,
+        now: &Time,
+    ) -> KvClusterStatus {
+        Reporter::new(self, pending, before, now).status()
+    }
+}
+
 impl Case {
     /// Adds a node that is ready and has room.
     pub(crate) fn add_node(&mut self, name: &str) -> &mut ObservedNode {
@@ -274,6 +286,19 @@ impl Case {
     /// Describes the planned steps.
     pub(crate) fn steps(&self) -> Vec<String> {
         self.view(|view| view.plan().steps.iter().map(ToString::to_string).collect())
+    }
+
+    pub(crate) fn report<T>(&self, inspect: impl FnOnce(&Reporter<'_>) -> T) -> T {
+        let before = KvClusterStatus::default();
+        self.view(|view| inspect(&Reporter::new(view, Pending::default(), &before, &at(1))))
+    }
+
+    /// Plans and reports as a reconcile does, and replaces `status` with the next one.
+    pub(crate) fn reconcile(&self, status: &mut KvClusterStatus, second: i64) {
+        let mut case = self.clone();
+        case.observed.replaced_pod = status.operation.as_ref().and_then(|it| it.pod.clone());
+        *status =
+            case.view(|view| view.status(Pending::of(&view.plan(), false), status, &at(second)));
     }
 
     pub(crate) fn view<T>(&self, inspect: impl FnOnce(View<'_>) -> T) -> T {

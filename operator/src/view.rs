@@ -1,12 +1,12 @@
 //! Pure. The desired and the observed state of one cluster at one moment.
 
-use rebalance::{ShardStatus, Status};
+use rebalance::{ShardRole, ShardStatus, Status};
 use ring::{Phase, RingDocument};
 
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
-/// The input to all decisions: both the plan and the status are derived from it.
+/// The input to all decisions. The status is built by [`Reporter`](crate::status::Reporter).
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) cluster: &'a ValidCluster,
@@ -36,6 +36,15 @@ impl<'a> View<'a> {
     /// Whether the ring document lists the shard, which may therefore own data.
     pub(crate) fn is_listed(&self, shard: &str) -> bool {
         self.document.is_some_and(|document| document.lists(shard))
+    }
+
+    /// The shards that may own data, but are not serving.
+    pub(crate) fn unavailable_shards(&self) -> impl Iterator<Item = &ShardStatus> {
+        self.ring.shards.iter().filter(|one| {
+            matches!(one.role, ShardRole::Member | ShardRole::Leaving)
+                && !one.ready
+                && self.is_listed(&one.name)
+        })
     }
 
     /// The coordinator's status of the shard.

@@ -90,22 +90,6 @@ fn only_warnings_with_the_same_note_are_aggregated() {
 }
 
 #[test]
-fn a_lower_or_missing_replication_factor_is_a_warning() {
-    let before = KvClusterStatus { copies: Some("3/3".to_owned()), ..KvClusterStatus::default() };
-    for (spec, expected) in [
-        (serde_json::json!({ "copies": 3 }), None),
-        (serde_json::json!({ "copies": 1 }), Some("Warning ReplicationFactorLowered")),
-        (serde_json::json!({}), Some("Warning ReplicationFactorKept")),
-    ] {
-        let mut cluster = crate::validate::tests::valid(&spec);
-        cluster.keep_replication_factor(true).unwrap();
-        let event = of_replication_factor(&cluster, &before)
-            .map(|it| format!("{:?} {}", it.type_, it.reason));
-        assert_eq!(event.as_deref(), expected);
-    }
-}
-
-#[test]
 fn a_leader_change_names_its_cause_if_that_is_known() {
     let led_by = |pod: &str| {
         let shard =

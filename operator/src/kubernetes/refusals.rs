@@ -30,7 +30,7 @@ pub(crate) async fn failed_create(client: &Client, namespace: &str, uid: &str) -
 
 /// Returns why the StatefulSet cannot create a pod that it lacks.
 pub(crate) async fn of_missing_pod(client: &Client, view: View<'_>) -> Option<String> {
-    let set = view.observed.stateful_set.as_ref().filter(|_| view.is_pod_missing())?;
+    let set = view.observed.stateful_set.as_ref()?;
     failed_create(client, &view.cluster.namespace, &set.uid).await
 }
 

@@ -8,6 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use shard_api::SyncState;
 
+use crate::status::min_in_sync_replicas;
 use crate::view::View;
 
 const GAUGES: [(&str, &str); 7] = [
@@ -55,7 +56,7 @@ impl ReplicationMetrics {
         });
         let values = [
             view.cluster.replication_factor,
-            view.min_in_sync_replicas(),
+            min_in_sync_replicas(*view),
             percentages.clone().count(),
             percentages.min().unwrap_or(100),
             states.filter(|it| **it == SyncState::Diverged).count(),

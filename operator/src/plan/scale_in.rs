@@ -1,4 +1,5 @@
-//! Pure. Holds a scale-in while moving a pod can keep it from putting a quorum on one node.
+//! Pure. Holds a scale-in while the replication factor is being lowered, or while moving a pod can
+//! keep it from putting a quorum on one node.
 //!
 //! A lost zone cannot be prevented in this way: as long as the leaving pods exist, the scheduler
 //! sees no reason to prefer their zone. Such a pod is moved after the scale-in.
@@ -37,14 +38,34 @@ impl<'a> View<'a> {
         {
             return None;
         }
-        let pod = self.moving_pod().or_else(|| self.pod_to_move())?;
         let n_shards = cluster.spec.replicas;
+        if self.is_lowering_factor() {
+            return Some(format!(
+                "scaling to {n_shards} shards starts once two of the three replicas of each shard \
+                 have been deleted"
+            ));
+        }
+        let pod = self.moving_pod().or_else(|| self.pod_to_move())?;
         Some(format!(
             "scaling to {n_shards} shards would put a quorum on one node, so it waits until {pod} \
              has a node of its own. To scale at once: kubectl annotate kvcluster {} --namespace {} \
              --overwrite {FORCE_SCALE_IN}={n_shards}",
             cluster.name, cluster.namespace
         ))
+    }
+
+    /// Whether replicas are being deleted, which frees the room that a scale-in may need. A shard
+    /// keeps its replicas while its own pod cannot hold the last one, and must be able to leave then.
+    fn is_lowering_factor(&self) -> bool {
+        let replication = &self.observed.replication;
+        let mut members = self.document.into_iter().flat_map(|document| &document.members);
+        self.cluster.replication_factor == 1
+            && replication.groups.keys().any(|shard| self.is_listed(shard))
+            && replication.rejections.is_empty()
+            && members.all(|member| {
+                !self.observed.is_unreachable(&member.name)
+                    && !self.is_pvc_terminating(&member.name)
+            })
     }
 
     /// A remaining pod that is on its way to another node.

@@ -51,8 +51,10 @@ impl Reconcile<'_> {
         let stored = self.stored_status();
         observation.observed = replicas.review_volumes(view, room, &stored, since_boot(), &now());
 
-        observation.observed.rollout.failed_create =
-            Box::pin(refusals::of_missing_pod(client, observation.view())).await;
+        if replicas.is_pod_overdue(observation.view(), since_boot()) {
+            observation.observed.rollout.failed_create =
+                Box::pin(refusals::of_missing_pod(client, observation.view())).await;
+        }
         observation.observed.rollout.restart_refusal =
             Box::pin(refusals::of_restart(client, observation.view())).await;
 

@@ -20,6 +20,7 @@ use crate::events;
 use crate::kubernetes::watches::api;
 use crate::kubernetes::{cluster_id, settings};
 use crate::observed::ObservedState;
+use crate::replicas::factor::FactorDelay;
 use crate::replicas::hosting::Hosting;
 use crate::status::balance_request;
 use crate::validate::{ValidCluster, validate};
@@ -80,9 +81,10 @@ impl<'a> Reconcile<'a> {
         &mut self,
         objects: Objects<'_>,
     ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
-        let Objects { resource, cluster, observed, token, .. } = objects;
+        let Objects { resource, mut cluster, mut observed, token, .. } = objects;
         let hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
-        let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
+        observed.factor_delay =
+            self.resolve_replication_factor(resource, &mut cluster, &hosting)?;
         let coordinator =
             self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
         let accepted_losses = self.accept_losses(resource, &cluster, &coordinator).await;
@@ -183,18 +185,23 @@ impl<'a> Reconcile<'a> {
         hosting
     }
 
-    /// Keeps the current replication factor if the spec omits it, and warns if the spec lowers it.
-    async fn resolve_replication_factor(
+    /// Sets the replication factor that applies now, and returns why it is not the desired one.
+    fn resolve_replication_factor(
         &self,
-        mut cluster: ValidCluster,
+        resource: &KvCluster,
+        cluster: &mut ValidCluster,
         hosting: &Hosting,
-    ) -> Result<ValidCluster, ReconcileError> {
+    ) -> Result<Option<FactorDelay>, ReconcileError> {
         let before = self.stored_status();
-        let is_replicated =
-            before.is_replicated() || hosting.replicas.groups.has_replicated_shards();
+        let has_groups = hosting.replicas.groups.has_replicated_shards();
+        let is_replicated = before.is_replicated() || has_groups;
         cluster.keep_replication_factor(is_replicated).map_err(ReconcileError::InvalidSpec)?;
-        self.publish(events::of_replication_factor(&cluster, &before)).await;
-        Ok(cluster)
+        let stored = || resource.status.as_ref()?.ring_document().ok()?;
+        let document = self.memory.document().or_else(stored);
+        let delay = FactorDelay::of(cluster, document.as_ref(), has_groups, &before, &now());
+        cluster.replication_factor =
+            delay.as_ref().map_or(cluster.replication_factor, FactorDelay::factor);
+        Ok(delay)
     }
 
     /// Starts the coordinator unless it already runs with these settings, and gives it the current

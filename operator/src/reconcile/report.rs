@@ -26,7 +26,7 @@ use crate::jobs::archive::{Archive, poll_in};
 use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
-use crate::status::{has_routine_deadline, rebalance_status, without_announcements};
+use crate::status::{rebalance_status, without_announcements};
 use crate::upgrade::settings::with_erased;
 use crate::upgrade::stage_of;
 
@@ -41,12 +41,14 @@ static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
     KvClusterStatus::field_names().into_iter().filter(|field| field != "ring").collect()
 });
 /// The status fields that are written even if the reconcile fails.
-const FIELDS_ON_FAILURE: [&str; 7] = [
+const FIELDS_ON_FAILURE: [&str; 9] = [
     "observedGeneration",
     "operatorVersion",
     "phase",
     "conditions",
+    "operation",
     "volumeReplacements",
+    "replicaRemoval",
     "backup",
     "tls",
 ];
@@ -70,10 +72,13 @@ impl Reconcile<'_> {
             view.observed.verdict.report(status, view.cluster, &self.stored_status(), &now());
         let has_deadline = status.autoscaler_resume_time.is_some()
             || status.selector.as_deref() == Some("")
-            || has_routine_deadline(&status)
+            || status.operation.is_some()
             || status.condition(ConditionType::Hibernated).is_some();
         self.context.metrics.replication.set(&name_of(self.object), view);
-        let requeue = if needs_retry {
+        // The end of an operation admits the next step.
+        let has_ended = view.observed.replaced_pod.is_some()
+            && status.operation.as_ref().is_none_or(|operation| operation.pod.is_none());
+        let requeue = if needs_retry || has_ended {
             Some(RETRY_DELAY)
         } else if has_commands || replicas.is_waiting(*view) {
             Some(POLL_INTERVAL)

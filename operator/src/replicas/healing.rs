@@ -118,7 +118,10 @@ impl Healer {
         let observed = view.observed;
         let is_only_lag = self.quorum != Quorum::Lost
             && !observed.pods.keys().any(|it| observed.is_unreachable(it));
-        self.lag_hidden_until = match (observed.replication.is_in_sync(), is_only_lag) {
+        // A replica that gives up its leadership restarts, and reports that as a health issue.
+        let is_healthy = observed.replication.is_in_sync()
+            && observed.replication.groups.values().all(|group| group.health_issues.is_empty());
+        self.lag_hidden_until = match (is_healthy, is_only_lag) {
             (true, _) => None,
             (false, true) => self.lag_hidden_until.or(Some(now + MAX_BRIEF_LAG)),
             (false, false) => Some(now),

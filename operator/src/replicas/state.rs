@@ -12,10 +12,13 @@ use shard_api::{HostCommand, Hosts};
 use super::groups::Groups;
 use super::healing::Healer;
 use crate::observed::{ObservedReplication, ObservedState};
-use crate::plan::{Plan, Step};
-use crate::status::Pending;
+use crate::plan::Plan;
+use crate::status::{Pending, Reporter};
 use crate::view::View;
 use crate::volumes::GrowthTimer;
+
+/// The time within which the StatefulSet controller retries the creation of a pod.
+const MAX_POD_CREATION: Duration = Duration::from_secs(10);
 
 /// The replica groups and replacement timers of one cluster. `now` is always monotonic time, and
 /// `wall` wall-clock time.
@@ -23,6 +26,7 @@ pub(crate) struct ReplicaState {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
     growth: GrowthTimer,
+    pod_missing_since: Option<Duration>,
     /// Why hosts rejected the commands of the previous reconcile.
     pub(crate) rejections: Vec<String>,
 }
@@ -34,6 +38,7 @@ impl ReplicaState {
             groups: Groups::default(),
             healer: Healer::new(status),
             growth: GrowthTimer::default(),
+            pod_missing_since: None,
             rejections: Vec::new(),
         }
     }
@@ -81,7 +86,9 @@ impl ReplicaState {
         wall: &Time,
     ) -> ObservedState {
         let growth = self.growth.observe(placed.next_volume_bytes(), now);
-        let observed = ObservedState { nodes_with_room, growth, ..placed.observed.clone() };
+        let replaced_pod = stored.operation.as_ref().and_then(|it| it.pod.clone());
+        let observed =
+            ObservedState { nodes_with_room, growth, replaced_pod, ..placed.observed.clone() };
         let announced = &stored.volume_replacements;
         let volume_decisions = self.healer.observe(&placed.with(&observed), announced, now, wall);
         ObservedState {
@@ -100,14 +107,22 @@ impl ReplicaState {
         stored: KvClusterStatus,
         wall: &Time,
     ) -> KvClusterStatus {
-        if self.healer.is_unsettled() {
-            return stored;
+        let next =
+            Reporter::new(view, Pending::of(plan, is_workload_stale), &stored, wall).status();
+        if !self.healer.is_unsettled() {
+            return KvClusterStatus { attempted_moves: self.healer.attempted_moves(), ..next };
         }
-        let growing = plan.steps.iter().filter(|step| matches!(step, Step::ExpandPvc { .. }));
-        let (outdated_pods, growing_volumes) = (plan.outdated_pods, growing.count());
-        let pending = Pending { outdated_pods, growing_volumes, is_workload_stale };
-        let attempted_moves = self.healer.attempted_moves();
-        KvClusterStatus { attempted_moves, ..view.status(pending, &stored, wall) }
+        // A pod that stops causes an election, and may be gone by the end of that.
+        let replacement = next.operation.filter(|operation| operation.pod.is_some());
+        KvClusterStatus { operation: replacement.or(stored.operation), ..stored }
+    }
+
+    /// Whether the StatefulSet has lacked a pod for so long that its last failure to create one
+    /// still applies. Its events remain after their cause, such as a terminating PVC, has gone.
+    pub(crate) fn is_pod_overdue(&mut self, view: View<'_>, now: Duration) -> bool {
+        self.pod_missing_since =
+            view.is_pod_missing().then(|| self.pod_missing_since.unwrap_or(now));
+        self.pod_missing_since.is_some_and(|since| now >= since + MAX_POD_CREATION)
     }
 
     /// Whether a decision may change without any event that would trigger a reconcile.
@@ -115,5 +130,7 @@ impl ReplicaState {
         self.healer.is_unsettled()
             || view.observed.is_placement_pending()
             || view.pending_class().is_some()
+            || view.observed.replaced_pod.is_some()
+            || view.observed.factor_delay.is_some()
     }
 }

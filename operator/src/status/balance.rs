@@ -9,8 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::{ClusterState, Rebalance};
 use shard_api::SyncState;
 
-use super::to_i32;
-use crate::view::View;
+use super::{Reporter, to_i32};
 
 /// The number of characters of the annotation that identify a request.
 const MAX_REQUEST: usize = 256;
@@ -35,11 +34,11 @@ pub(crate) fn balance_request(
     (!request.is_empty() && completed != Some(&request)).then_some(request)
 }
 
-impl View<'_> {
+impl Reporter<'_> {
     /// The value of `status.balance`. A new coordinator knows no earlier request.
-    pub(super) fn balance_status(&self, before: &KvClusterStatus) -> Option<BalanceStatus> {
-        let current = &self.ring.balance;
-        let earlier = || before.balance.as_ref()?.completed_request.clone();
+    pub(super) fn balance_status(&self) -> Option<BalanceStatus> {
+        let current = &self.view.ring.balance;
+        let earlier = || self.before.balance.as_ref()?.completed_request.clone();
         let slots = current.oversized_slots.iter().take(MAX_SLOTS);
         let status = BalanceStatus {
             completed_request: current.completed_request.clone().or_else(earlier),
@@ -51,23 +50,20 @@ impl View<'_> {
 
     /// Whether a rebalance moves data between the shards that the spec asks for.
     pub(super) fn is_balancing(&self, rebalance: &Rebalance) -> bool {
-        rebalance.from == rebalance.to && to_i32(rebalance.to) == self.cluster.spec.replicas
+        rebalance.from == rebalance.to && to_i32(rebalance.to) == self.view.cluster.spec.replicas
     }
 
     /// The selector for autoscalers, and the end of their pause if it is known. An autoscaler that
     /// finds no pod has no metrics, and keeps the current size.
-    pub(super) fn autoscaler_selector(
-        &self,
-        before: &KvClusterStatus,
-        now: &Time,
-    ) -> (String, Option<Time>) {
-        let pods = self.cluster.names().selector_text(Component::Storage);
+    pub(super) fn autoscaler_selector(&self) -> (String, Option<Time>) {
+        let Self { before, now, .. } = *self;
+        let pods = self.view.cluster.names().selector_text(Component::Storage);
         let paused = format!("{pods},{NO_POD}");
         let was_asleep = before.selector.as_deref() == Some("");
         if was_asleep && before.condition(ConditionType::Hibernated).is_some() {
             return (String::new(), None);
         }
-        let pause = self.cluster.spec.rebalance.autoscaler_pause_seconds;
+        let pause = self.view.cluster.spec.rebalance.autoscaler_pause_seconds;
         if pause.is_some() && self.is_moving_data() {
             return (paused, None);
         }
@@ -94,7 +90,7 @@ impl View<'_> {
         if self.is_scaling() && self.blocking_problem().is_some() {
             return Vec::new();
         }
-        let spec = &self.cluster.spec.rebalance;
+        let spec = &self.view.cluster.spec.rebalance;
         let up = spec.autoscaler_up_window_seconds.unwrap_or(DEFAULT_UP_WINDOW_SECONDS);
         let down = spec.autoscaler_down_window_seconds.unwrap_or(DEFAULT_DOWN_WINDOW_SECONDS);
         [(NO_SCALE_UP, up), (NO_SCALE_DOWN, down)]
@@ -106,12 +102,12 @@ impl View<'_> {
     /// Whether data moves, or is about to. A change that is blocked does not count, so that the
     /// autoscaler can take it back.
     fn is_moving_data(&self) -> bool {
-        let groups = self.observed.replication.groups.values();
+        let groups = self.view.observed.replication.groups.values();
         let mut replicas = groups.flat_map(|group| group.status.hosts.values());
-        let is_blocked = self.ring.state == ClusterState::Blocked;
+        let is_blocked = self.view.ring.state == ClusterState::Blocked;
         replicas.any(|state| matches!(state, SyncState::CatchingUp { .. }))
-            || self.ring.rebalance.is_some() && !is_blocked
-            || self.is_bootstrapped() && self.is_scaling() && self.blocking_problem().is_none()
+            || self.view.ring.rebalance.is_some() && !is_blocked
+            || self.view.is_bootstrapped() && self.is_scaling() && self.blocking_problem().is_none()
     }
 }
 

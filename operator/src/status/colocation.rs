@@ -2,12 +2,12 @@
 
 use crd::{ColocatedDatabase, condition_reasons as reason};
 
+use super::Reporter;
 use crate::condition::ConditionState;
-use crate::view::View;
 
-impl View<'_> {
+impl Reporter<'_> {
     pub(super) fn colocated_databases(&self) -> Vec<ColocatedDatabase> {
-        let located = self.ring.colocated_databases.iter();
+        let located = self.view.ring.colocated_databases.iter();
         located
             .map(|it| ColocatedDatabase { database: it.database.into(), shard: it.shard.clone() })
             .collect()
@@ -15,11 +15,11 @@ impl View<'_> {
 
     /// Builds `Colocated`, if the spec has `colocatedDatabases`.
     pub(super) fn colocated(&self) -> Option<ConditionState> {
-        let desired = self.cluster.colocated()?;
-        let is_done = self.document.is_some_and(|document| {
+        let desired = self.view.cluster.colocated()?;
+        let is_done = self.view.document.is_some_and(|document| {
             document.colocated_databases == desired && document.closed_databases.is_empty()
         });
-        Some(match &self.ring.colocation_refusals[..] {
+        Some(match &self.view.ring.colocation_refusals[..] {
             _ if is_done => {
                 ConditionState::yes(reason::AS_SPECIFIED, "the databases are placed as specified")
             }

@@ -4,15 +4,14 @@ use crd::condition_reasons as reason;
 use crd::names::Component;
 use shard_api::health::{Kind, Outage};
 
-use super::joined;
+use super::{Reporter, joined};
 use crate::condition::ConditionState;
 use crate::quantity;
-use crate::view::View;
 
-impl View<'_> {
+impl Reporter<'_> {
     /// Builds `Degraded` if a router is refusing commands.
     pub(super) fn outage(&self) -> Option<ConditionState> {
-        let Outage { kind, message } = self.observed.findings.outage.as_ref()?;
+        let Outage { kind, message } = self.view.observed.findings.outage.as_ref()?;
         let reason = match kind {
             Kind::DiskFull => reason::DISK_FULL,
             _ => reason::COMMANDS_FAILING,
@@ -22,8 +21,9 @@ impl View<'_> {
 
     /// The message of a cluster that is not degraded, which `kubectl get` shows.
     pub(super) fn warnings(&self, shared_zone: Option<&ConditionState>) -> String {
-        let replication = &self.observed.replication;
+        let replication = &self.view.observed.replication;
         let reported = self
+            .view
             .observed
             .findings
             .warning
@@ -32,19 +32,20 @@ impl View<'_> {
             .chain(&replication.scale_in_risks)
             .chain(&replication.advice);
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
-        let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
+        let tokens =
+            self.view.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
         let others =
-            [self.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
+            [self.view.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
         joined(all.chain(tokens).chain(others.into_iter().flatten()))
             .unwrap_or_else(|| "no problems detected".to_owned())
     }
 
     /// Warns if the caches of a storage pod's replicas cannot fit in its memory limit.
     fn describe_cache(&self) -> Option<String> {
-        let node = &self.cluster.spec.node;
+        let node = &self.view.cluster.spec.node;
         let limit = &node.pod.resources.as_ref()?.limits.as_ref()?.get("memory")?.0;
         let cache_bytes = u128::from(node.cache_bytes?.unsigned_abs());
-        let total = cache_bytes * self.cluster.replication_factor as u128;
+        let total = cache_bytes * self.view.cluster.replication_factor as u128;
         (total >= quantity::bytes(limit)?).then(|| {
             format!(
                 "spec.node.cacheBytes lets the replicas of a storage pod cache {}, which its \
@@ -55,9 +56,9 @@ impl View<'_> {
     }
 
     fn describe_crowding(&self) -> Option<String> {
-        let mut crowding = self.crowding();
+        let mut crowding = self.view.crowding();
         crowding.retain_mut(|(_, free)| {
-            free.retain(|(name, _)| self.observed.nodes_with_room.contains(*name));
+            free.retain(|(name, _)| self.view.observed.nodes_with_room.contains(*name));
             !free.is_empty()
         });
         let (free, _) = crowding.first()?.1.first()?;
@@ -66,17 +67,17 @@ impl View<'_> {
     }
 
     fn describe_revocation(&self, component: Component) -> String {
-        let names = self.cluster.names();
+        let names = self.view.cluster.names();
         let workload = match component {
             Component::Router => format!("deployment/{}", names.router()),
-            _ => format!("statefulset/{}", self.cluster.name),
+            _ => format!("statefulset/{}", self.view.cluster.name),
         };
         format!(
             "ServiceAccount {} was recreated, so for up to an hour its pods may miss changes to \
              the cluster. To renew their tokens now: kubectl rollout restart {workload} \
              --namespace {}",
             names.account(component),
-            self.cluster.namespace
+            self.view.cluster.namespace
         )
     }
 }
@@ -94,7 +95,7 @@ mod tests {
             let resources = json!({ "limits": { "memory": "1Gi" } });
             let node = json!({ "cacheBytes": cache_bytes, "resources": resources });
             case.cluster.spec.node = serde_json::from_value(node).unwrap();
-            case.view(|view| view.warnings(None))
+            case.report(|it| it.warnings(None))
         };
         assert_eq!(warning(128 << 20), "no problems detected");
         assert!(warning(512 << 20).contains("cache 1536Mi, which its memory limit of 1Gi"));

@@ -3,30 +3,31 @@
 use std::collections::BTreeSet;
 
 use crd::names::{CLUSTER_ID_LABEL, CLUSTER_LABEL};
-use crd::{ConditionType, KvClusterStatus, PvcRetention, condition_reasons as reason};
+use crd::{ConditionType, PvcRetention, condition_reasons as reason};
 use handoff::ClusterId;
 
+use super::Reporter;
 use crate::condition::ConditionState;
 use crate::validate::ValidCluster;
-use crate::view::View;
 
 /// The term in which a ring is created. A recovered ring has a term above those on its volumes.
 const FIRST_TERM: u64 = 1;
 
-impl View<'_> {
+impl Reporter<'_> {
     /// Builds the condition `StartedEmpty` if a new ring was created under an earlier cluster's ID.
     /// The condition stays, because nothing else would tell later that the data is missing.
-    pub(super) fn started_empty(&self, before: &KvClusterStatus) -> Option<ConditionState> {
+    pub(super) fn started_empty(&self) -> Option<ConditionState> {
+        let before = self.before;
         let available = before.condition(ConditionType::Available);
         let is_created = available.is_none_or(|it| it.reason == reason::BOOTSTRAPPING)
-            && self.document.is_some_and(|document| document.term == FIRST_TERM);
-        let is_unexpected = self.has_adopted_id() && self.cluster.spec.restore.is_none();
+            && self.view.document.is_some_and(|document| document.term == FIRST_TERM);
+        let is_unexpected = self.has_adopted_id() && self.view.cluster.spec.restore.is_none();
         let is_known = before.condition(ConditionType::StartedEmpty).is_some();
         (is_known || is_created && is_unexpected).then(|| {
             let message = format!(
                 "the PVCs of cluster {} already existed but held no data, so the cluster started \
                  empty. If you expected data, restore the volumes' contents or a backup",
-                self.cluster.id
+                self.view.cluster.id
             );
             ConditionState::yes(reason::EMPTY_VOLUMES, message)
         })
@@ -34,21 +35,25 @@ impl View<'_> {
 
     /// Names the pods without which the ring cannot be recovered yet.
     pub(super) fn unread_volumes(&self) -> Option<String> {
-        let unread = self.observed.pods_with_volume().filter(|it| self.observed.is_unreachable(it));
+        let unread = self
+            .view
+            .observed
+            .pods_with_volume()
+            .filter(|it| self.view.observed.is_unreachable(it));
         let unread: Vec<&str> = unread.map(String::as_str).collect();
-        (self.document.is_none() && self.has_adopted_id() && !unread.is_empty()).then(|| {
+        (self.view.document.is_none() && self.has_adopted_id() && !unread.is_empty()).then(|| {
             format!("waiting for {} to recover the ring from the volumes", unread.join(", "))
         })
     }
 
     /// Describes volumes that keep a new cluster from starting because they have another ID.
     pub(super) fn foreign_volumes(&self) -> Option<String> {
-        let ValidCluster { name, namespace, uid, id, spec, .. } = self.cluster;
+        let ValidCluster { name, namespace, uid, id, spec, .. } = self.view.cluster;
         let ids = self.foreign_ids();
-        let found = ids.first().filter(|_| self.document.is_none())?;
+        let found = ids.first().filter(|_| self.view.document.is_none())?;
         let would_delete_pvcs = spec.pvc_retention_policy.when_deleted == PvcRetention::Delete
-            || self.observed.pvcs.values().any(|pvc| pvc.owners.contains(uid));
-        let remedy = if ids.len() > 1 || !self.observed.replication.reachable.is_empty() {
+            || self.view.observed.pvcs.values().any(|pvc| pvc.owners.contains(uid));
+        let remedy = if ids.len() > 1 || !self.view.observed.replication.reachable.is_empty() {
             "Others do not, so check which PersistentVolume each PVC is bound to".to_owned()
         } else if would_delete_pvcs {
             "To use that data, first set spec.pvcRetentionPolicy.whenDeleted to Retain".to_owned()
@@ -65,22 +70,29 @@ impl View<'_> {
     /// The other IDs that pods have found on their volumes. Pods that were restored with their old
     /// ID do not object, so the labels count too, unless one has the ID of this cluster.
     fn foreign_ids(&self) -> BTreeSet<ClusterId> {
-        let pods = self.observed.pods.values();
+        let pods = self.view.observed.pods.values();
         let reported: BTreeSet<_> = pods.filter_map(|pod| pod.volume_cluster_id).collect();
-        let pvcs = self.observed.pvcs.values().filter(|pvc| !pvc.is_terminating);
+        let pvcs = self.view.observed.pvcs.values().filter(|pvc| !pvc.is_terminating);
         let labeled = pvcs.filter_map(|pvc| pvc.cluster_id.as_ref()?.parse().ok());
         let ids = if reported.is_empty() { labeled.collect() } else { reported };
-        if ids.contains(&self.cluster.id) { BTreeSet::new() } else { ids }
+        if ids.contains(&self.view.cluster.id) { BTreeSet::new() } else { ids }
     }
 
     /// Whether the ID comes from existing PVCs. A new ID is the KvCluster's UID.
     fn has_adopted_id(&self) -> bool {
-        self.cluster.uid.replace('-', "").parse().is_ok_and(|own: ClusterId| own != self.cluster.id)
+        self.view
+            .cluster
+            .uid
+            .replace('-', "")
+            .parse()
+            .is_ok_and(|own: ClusterId| own != self.view.cluster.id)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use crd::KvClusterStatus;
+
     use super::*;
     use crate::events;
     use crate::status::Pending;
@@ -128,7 +140,7 @@ mod tests {
         let command = format!("--overwrite ringkv.dev/cluster-id={}", ClusterId(9));
         let mut case = stable_cluster(1);
         case.pod("demo-0").volume_cluster_id = Some(ClusterId(9));
-        assert_eq!(case.view(|view| view.foreign_volumes()), None, "the cluster has its own data");
+        assert_eq!(case.report(|it| it.foreign_volumes()), None, "the cluster has its own data");
         case.document = None;
         assert!(why_unready(&case).ends_with(&command));
 

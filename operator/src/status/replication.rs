@@ -1,14 +1,15 @@
 //! Pure. The parts of the status that describe replication.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crd::names::CLUSTER_LABEL;
-use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
+use crd::{ConditionType, ReplicaRemoval, condition_reasons as reason};
 use shard_api::SyncState;
 
-use super::joined;
+use super::{Reporter, joined};
 use crate::condition::ConditionState;
-use crate::observed::ObservedGroup;
+use crate::observed::{NodeHealth, ObservedGroup, ObservedNode, ZONE};
+use crate::replicas::factor::FactorDelay;
 use crate::view::View;
 
 /// Progress is rounded down to a multiple of this, since each change writes the status.
@@ -17,37 +18,82 @@ const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes 
     VolumeAttachments, so it will not move pods or replace volumes (check its log and \
     rbac.readNodes)";
 
-impl View<'_> {
-    /// The lowest number of in-sync replicas of any shard in the ring.
-    pub(crate) fn min_in_sync_replicas(&self) -> usize {
-        let in_sync = |shard: &str| match self.observed.replication.groups.get(shard) {
-            Some(group) => group.status.in_sync,
-            None => self.shard(shard).is_some_and(|one| one.ready).into(),
+/// The lowest number of in-sync replicas of any shard in the ring.
+pub(crate) fn min_in_sync_replicas(view: View<'_>) -> usize {
+    let in_sync = |shard: &str| match view.observed.replication.groups.get(shard) {
+        Some(group) => group.status.in_sync,
+        None => view.shard(shard).is_some_and(|one| one.ready).into(),
+    };
+    let listed = view.document.into_iter().flat_map(|document| document.listed());
+    listed.map(|member| in_sync(&member.name)).min().unwrap_or(0)
+}
+
+impl Reporter<'_> {
+    /// The value of `status.replicaRemoval`.
+    pub(super) fn replica_removal(&self) -> Option<&ReplicaRemoval> {
+        match self.view.observed.factor_delay.as_ref()? {
+            FactorDelay::Notice(removal) => Some(removal),
+            FactorDelay::ScaleOut => None,
+        }
+    }
+
+    /// Advises waiting, if no node responds in a zone that has a storage pod or its volume.
+    pub(super) fn describe_zone_outage(&self) -> Option<String> {
+        let observed = self.view.observed;
+        let is_down = |zone: &&String| {
+            let mut nodes = observed.nodes.values().filter(|it| it.labels.get(ZONE) == Some(zone));
+            nodes.all(|node| node.health == NodeHealth::Unreachable)
         };
-        let listed = self.document.into_iter().flat_map(|document| document.listed());
-        listed.map(|member| in_sync(&member.name)).min().unwrap_or(0)
+        let needs = |pod: &String, node: (&String, &ObservedNode)| match observed
+            .pods
+            .get(pod)
+            .and_then(|pod| pod.node_name.as_ref())
+        {
+            Some(own) => own == node.0,
+            None => self.view.can_volume_follow(pod, node),
+        };
+        let unreachable = observed.nodes.iter().filter(|it| it.1.health == NodeHealth::Unreachable);
+        let needed = unreachable.filter(|node| observed.pvcs.keys().any(|pod| needs(pod, *node)));
+        let zones = BTreeSet::from_iter(needed.filter_map(|(_, node)| node.labels.get(ZONE)));
+        let down = Vec::from_iter(zones.into_iter().filter(is_down).map(String::as_str));
+        (!down.is_empty()).then(|| {
+            format!(
+                "zone {} is down. Wait for it to return, and act on the following only if it is \
+                 lost for good",
+                down.join(" and zone ")
+            )
+        })
     }
 
     /// Names the pods that refuse the operator. What it reports about their shards is unreliable.
     pub(super) fn describe_refusals(&self) -> Option<String> {
-        let refusals = self.observed.replication.refusals.iter();
+        let refusals = self.view.observed.replication.refusals.iter();
         // The address of a pod that has ended may already belong to another cluster.
         let running = refusals.filter(|(name, _)| {
-            self.observed.pods.get(*name).is_some_and(|pod| pod.is_running && !pod.is_terminating)
+            self.view
+                .observed
+                .pods
+                .get(*name)
+                .is_some_and(|pod| pod.is_running && !pod.is_terminating)
         });
         let pods = joined(running.map(|(pod, refusal)| format!("{pod} {refusal}")))?;
         Some(format!(
             "{pods}. No data is lost, and clients may still be served. If the pods have not loaded \
              their Secrets within two minutes, restart them: kubectl delete pods --namespace {} \
              --selector {CLUSTER_LABEL}={}",
-            self.cluster.namespace, self.cluster.name
+            self.view.cluster.namespace, self.view.cluster.name
         ))
     }
 
     /// Explains why a replicated shard has no leader. Returns `None` if it has one.
     pub(super) fn leaderless_cause(&self, shard: &str) -> Option<String> {
-        let group =
-            self.observed.replication.groups.get(shard).filter(|it| it.status.leader.is_none())?;
+        let group = self
+            .view
+            .observed
+            .replication
+            .groups
+            .get(shard)
+            .filter(|it| it.status.leader.is_none())?;
         let is_starting = group.status.survivor.as_ref().is_some_and(|it| it.is_starting);
         Some(match group.loss.as_ref().filter(|_| !is_starting) {
             None => {
@@ -73,22 +119,29 @@ impl View<'_> {
 
     /// Describes replica problems of shards that are still serving. Having too few replicas is
     /// normal while the replication factor is being raised, but not during recovery.
-    pub(super) fn missing_replicas(&self, before: &KvClusterStatus) -> Option<String> {
-        let degraded = before.condition(ConditionType::Degraded).filter(|it| it.status == "True");
+    pub(super) fn missing_replicas(&self) -> Option<String> {
+        let degraded =
+            self.before.condition(ConditionType::Degraded).filter(|it| it.status == "True");
         let is_recovering = degraded.is_some_and(|it| it.reason != reason::SHARED_MACHINE);
-        let groups =
-            self.observed.replication.groups.iter().filter(|(shard, _)| self.is_listed(shard));
+        let groups = self
+            .view
+            .observed
+            .replication
+            .groups
+            .iter()
+            .filter(|(shard, _)| self.view.is_listed(shard));
         let unhealthy = groups.filter(|(_, group)| {
             let ObservedGroup { status, desired_hosts, n_voters, health_issues, .. } = group;
-            let is_any_down = desired_hosts.iter().any(|pod| self.observed.is_unreachable(pod));
+            let is_any_down =
+                desired_hosts.iter().any(|pod| self.view.observed.is_unreachable(pod));
             let is_short = status.in_sync < status.desired && (is_recovering || is_any_down);
             status.desired > 1 && (is_short || status.in_sync < *n_voters)
                 || !health_issues.is_empty()
         });
         let missing = self.describe_replicas(unhealthy.map(|(shard, _)| shard.as_str()))?;
         let is_any_unreachable =
-            self.observed.pods.keys().any(|pod| self.observed.is_unreachable(pod));
-        Some(match is_any_unreachable && self.observed.lacks_infrastructure() {
+            self.view.observed.pods.keys().any(|pod| self.view.observed.is_unreachable(pod));
+        Some(match is_any_unreachable && self.view.observed.lacks_infrastructure() {
             true => format!("{missing}; {NO_NODE_ACCESS}"),
             false => missing,
         })
@@ -96,8 +149,8 @@ impl View<'_> {
 
     /// Describes the work that remains until every replica is in its desired place.
     pub(super) fn replication_progress(&self) -> Option<String> {
-        let (groups, shards) = (&self.observed.replication.groups, self.cluster.shards());
-        if self.cluster.replication_factor > 1
+        let (groups, shards) = (&self.view.observed.replication.groups, self.view.cluster.shards());
+        if self.view.cluster.replication_factor > 1
             && shards.iter().any(|shard| !groups.contains_key(shard))
         {
             let why = "replication starts once all pods respond and run one image that supports it";
@@ -109,17 +162,19 @@ impl View<'_> {
     }
 
     /// Builds the `Spread` condition of a replicated cluster.
-    pub(super) fn spread(&self, before: &KvClusterStatus) -> Option<ConditionState> {
-        if self.cluster.replication_factor == 1 || self.observed.replication.groups.is_empty() {
+    pub(super) fn spread(&self) -> Option<ConditionState> {
+        if self.view.cluster.replication_factor == 1
+            || self.view.observed.replication.groups.is_empty()
+        {
             return None;
         }
-        let colocated = self.observed.colocated_pods();
+        let colocated = self.view.observed.colocated_pods();
         let sharing = |node| {
             let pods = colocated.iter().filter(|(_, shares_node)| **shares_node == node);
             pods.map(|(pod, _)| (*pod).to_owned()).reduce(|all, pod| format!("{all}, {pod}"))
         };
         if let Some(pods) = sharing(true) {
-            let remedy = match self.observed.lacks_infrastructure() {
+            let remedy = match self.view.observed.lacks_infrastructure() {
                 true => NO_NODE_ACCESS,
                 false => "the operator moves a pod as soon as a free node can run it",
             };
@@ -130,8 +185,10 @@ impl View<'_> {
             return Some(ConditionState::no(reason::SHARED_MACHINE, message));
         }
         // An unscheduled pod may return to the node or zone that it shared before.
-        let known =
-            before.condition(ConditionType::Spread).filter(|_| !self.observed.are_all_placed());
+        let known = self
+            .before
+            .condition(ConditionType::Spread)
+            .filter(|_| !self.view.observed.are_all_placed());
         let was = |reason| {
             known.filter(|it| it.reason == reason).map(|it| ConditionState::no(reason, &it.message))
         };
@@ -156,14 +213,14 @@ impl View<'_> {
         shards.peek()?;
         let mut problems: BTreeMap<(&String, String), Vec<&str>> = BTreeMap::new();
         for shard in shards {
-            let Some(group) = self.observed.replication.groups.get(shard) else { continue };
+            let Some(group) = self.view.observed.replication.groups.get(shard) else { continue };
             for (host, state) in &group.status.hosts {
-                let of_pod = || self.observed.pods.get(host)?.failure.as_ref();
+                let of_pod = || self.view.observed.pods.get(host)?.failure.as_ref();
                 let how = match group.health_issues.get(host).or_else(of_pod) {
                     Some(failure) => format!("unhealthy ({failure})"),
                     None if !group.desired_hosts.contains(host) => "being removed".to_owned(),
                     None if group.is_in_sync_on(host) => continue,
-                    None => match self.observed.unreachable_node(host) {
+                    None => match self.view.observed.unreachable_node(host) {
                         Some(node) => format!("down because node {node} is unreachable"),
                         None => describe_state(*state, group.status.leader.is_some()),
                     },
@@ -175,7 +232,9 @@ impl View<'_> {
             [shard] => format!("the replica of {shard} on {host} is {how}"),
             _ => format!("the replicas of {} on {host} are {how}", shards.join(", ")),
         });
-        let shortage = self.observed.replication.shortage().cloned();
+        // The remaining zones need no room for the replicas of one that will return.
+        let shortage = self.view.observed.replication.shortage().cloned();
+        let shortage = shortage.filter(|_| self.describe_zone_outage().is_none());
         joined(described.chain(shortage))
             .or_else(|| Some("a membership change is in progress".to_owned()))
     }

@@ -1,39 +1,17 @@
 //! Pure. The parts of the status that describe a rollout, and why pods are not created or updated.
 
-use rebalance::UpgradeInput;
-use ring::ClusterVersion;
+use super::{Reporter, joined};
 
-use super::joined;
-use crate::view::View;
-
-impl<'a> View<'a> {
-    /// What the rollback window needs to know, once there is a ring.
-    pub(crate) fn upgrade_input(&self) -> Option<UpgradeInput<'a>> {
-        let document = self.document?;
-        // Below the baseline, only a pin is consent, and the routers of this release are not ready.
-        let old = Some(document.version()).filter(|version| *version < ClusterVersion::BASELINE);
-        Some(UpgradeInput {
-            document,
-            shards: self.ring.shard_versions,
-            pinned: self.cluster.pinned_version.or(old),
-            release: self.cluster.spec.image.as_deref()?,
-            is_rolled_out: match old {
-                Some(_) => self.observed.has_one_image(),
-                None => self.is_rolled_out(),
-            },
-            is_healthy: self.available().is_true && self.observed.replication.is_in_sync(),
-        })
-    }
-
+impl Reporter<'_> {
     /// Describes a rolling update of the storage pods, and what it waits for.
-    pub(super) fn rollout_progress(&self, n_outdated: usize) -> String {
-        let n_pods = self.observed.pods.len();
+    pub(super) fn rollout_progress(&self) -> String {
+        let (n_outdated, n_pods) = (self.pending.outdated_pods, self.view.observed.pods.len());
         let mut parts =
             vec![format!("{n_outdated} of {n_pods} storage pods still need to be updated")];
-        if self.ring.shards.iter().any(|shard| shard.has_open_snapshot) {
+        if self.view.ring.shards.iter().any(|shard| shard.has_open_snapshot) {
             parts.push("waiting for a backup or export to finish".to_owned());
         }
-        if self.observed.rollout.are_routers_rolling() {
+        if self.view.observed.rollout.are_routers_rolling() {
             parts.push("waiting for the routers to be replaced".to_owned());
         }
         parts.extend(self.describe_unproven_image());
@@ -42,8 +20,9 @@ impl<'a> View<'a> {
 
     /// Describes the pods that cannot be created, and the restarts that are held back.
     pub(super) fn rollout_problem(&self) -> Option<String> {
-        let rollout = &self.observed.rollout;
-        let failure = self.unproven_image().and_then(|image| rollout.router_failures.get(image));
+        let rollout = &self.view.observed.rollout;
+        let failure =
+            self.view.unproven_image().and_then(|image| rollout.router_failures.get(image));
         let routers = failure.map(|failure| format!("a new router is not running: {failure}"));
         let routers = routers.or_else(|| rollout.deployment_failure.clone());
         let image = self.describe_unproven_image().filter(|_| routers.is_some());
@@ -55,7 +34,7 @@ impl<'a> View<'a> {
         Some(format!(
             "storage pods are restarted only once a router is ready with image {}. If none becomes \
              ready, check its log and spec.image: the release may be too old for the data or TLS",
-            self.unproven_image()?
+            self.view.unproven_image()?
         ))
     }
 }
@@ -82,7 +61,7 @@ mod tests {
         case.pod("demo-1").revision = "old".to_owned();
         case.observed.stateful_set.as_mut().unwrap().image = Some("new".to_owned());
         assert!(outcome(&case).starts_with("0 AsSpecified"));
-        assert!(case.view(|view| view.rollout_progress(1)).contains("ready with image new"));
+        assert!(case.report(|it| it.rollout_progress()).contains("ready with image new"));
         case.observed.rollout.router_failures.insert("new".to_owned(), "ErrImagePull".to_owned());
         assert!(outcome(&case).starts_with("0 Blocked: a new router is not running: ErrImagePull"));
         case.observed.rollout.proven_images.insert("new".to_owned());

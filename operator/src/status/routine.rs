@@ -1,205 +1,220 @@
-//! Pure. Tells the outages that a cluster's creation or a rolling update causes from real faults.
-//! Tools such as Argo CD fail a sync on the latter.
+//! Pure. Tells the outages that a cluster's creation or the orderly replacement of one pod causes
+//! from real faults. Tools such as Argo CD fail a sync on the latter.
 
-use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use crd::{ConditionType, Operation, OperationKind as Kind, condition_reasons as reason};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use shard_api::SyncState;
 
+use super::{Reporter, joined};
 use crate::condition::ConditionState;
-use crate::view::View;
+use crate::observed::VolumeDecision;
 
-/// An outage that has lasted this many seconds is not routine.
-const MAX_ROUTINE_SECONDS: i64 = 600;
+/// Work that has lasted this many seconds is not routine.
+pub(super) const MAX_ROUTINE_SECONDS: i64 = 600;
 /// For this many seconds after a pod was replaced, replicas on other pods may be restarting too,
 /// because leadership has moved.
 const MAX_SETTLING_SECONDS: i64 = 120;
+/// For this many seconds, the scheduler may refuse a new pod because its volume is not ready.
+const MAX_SCHEDULING_SECONDS: i64 = 30;
 
-fn is_overdue(condition: &Condition, now: &Time) -> bool {
-    now.0.as_second() - condition.last_transition_time.0.as_second() >= MAX_ROUTINE_SECONDS
-}
+impl Reporter<'_> {
+    pub(super) fn seconds_since(&self, time: &Time) -> i64 {
+        self.now.0.as_second() - time.0.as_second()
+    }
 
-/// Whether the status may change with time alone, once routine work is overdue.
-pub(crate) fn has_routine_deadline(status: &KvClusterStatus) -> bool {
-    let progressing = status.condition(ConditionType::Progressing);
-    progressing.is_some_and(|it| [reason::BOOTSTRAPPING, reason::ROLLING].contains(&&*it.reason))
-}
-
-impl View<'_> {
     /// Whether the cluster is not `available` only because its first pods are still starting.
-    pub(super) fn is_first_start(
-        &self,
-        available: &ConditionState,
-        before: &KvClusterStatus,
-        now: &Time,
-    ) -> bool {
-        let previous = before.condition(ConditionType::Available);
-        previous.is_some_and(|it| it.reason == reason::BOOTSTRAPPING && !is_overdue(it, now))
-            && [reason::SERVERS_UNAVAILABLE, reason::ROUTERS_UNAVAILABLE]
-                .contains(&available.reason)
-            && !self.has_failure()
+    pub(super) fn is_first_start(&self, available: &ConditionState) -> bool {
+        [reason::SERVERS_UNAVAILABLE, reason::ROUTERS_UNAVAILABLE].contains(&available.reason)
+            && self.is_starting(ConditionType::Available, &[reason::BOOTSTRAPPING])
     }
 
     /// Whether the cluster has never been ready, so that its replicas may still be starting.
-    pub(super) fn is_being_created(&self, before: &KvClusterStatus, now: &Time) -> bool {
-        before.condition(ConditionType::Progressing).is_some_and(|it| {
-            [reason::BOOTSTRAPPING, reason::RESTORING].contains(&&*it.reason)
-                && !is_overdue(it, now)
-        }) && !self.has_failure()
+    pub(super) fn is_being_created(&self) -> bool {
+        self.is_starting(ConditionType::Progressing, &[reason::BOOTSTRAPPING, reason::RESTORING])
     }
 
-    /// Whether the replacement of a pod explains the replicas that are missing, if any are.
-    pub(super) fn is_routine_outage(&self, now: &Time) -> bool {
-        let observed = self.observed;
-        let newest = observed.pods.iter().max_by_key(|(_, pod)| pod.changed_at);
-        let replaced = newest.filter(|_| !self.is_pod_missing());
-        // A replica that is shutting down reports a health issue, so that alone is no failure.
-        let is_healthy = observed.replication.is_in_sync()
-            && observed.replication.groups.values().all(|group| group.health_issues.is_empty());
-        let is_explained = replaced.is_none_or(|(name, pod)| {
-            let mut groups = observed.replication.groups_on(name);
-            let is_back = pod.is_ready && groups.all(|group| group.is_in_sync_on(name));
-            let limit = if is_back { MAX_SETTLING_SECONDS } else { MAX_ROUTINE_SECONDS };
-            is_back && is_healthy || now.0.as_second() - pod.changed_at < limit
+    /// Whether this condition has had one of these reasons, not for too long, and nothing fails.
+    fn is_starting(&self, of: ConditionType, reasons: &[&str]) -> bool {
+        self.before.condition(of).is_some_and(|it| {
+            reasons.contains(&&*it.reason)
+                && self.seconds_since(&it.last_transition_time) < MAX_ROUTINE_SECONDS
+        }) && self.view.observed.rollout.router_failures.is_empty()
+            && self.view.observed.pods.values().all(|pod| pod.failure.is_none())
+            && !self.has_broken_infrastructure()
+            && self.blocking_problem().is_none()
+    }
+
+    /// The pod that is being replaced in an orderly way.
+    pub(super) fn replaced_pod(&self) -> Option<&str> {
+        self.operation.as_ref()?.pod.as_deref()
+    }
+
+    /// Whether the current operation explains the replicas that are missing, if any are.
+    pub(super) fn explains_missing_replicas(&self) -> bool {
+        self.operation.as_ref().is_some_and(|operation| match operation.kind {
+            _ if operation.pod.is_some() => true,
+            Kind::Bootstrap => self.is_being_created(),
+            // Leaders return to the previous pod while the update waits to restart the next.
+            Kind::UpdatePods => {
+                self.view.observed.pods.keys().any(|pod| self.is_settling(pod))
+                    && self.ring_pods().all(|pod| self.is_back(pod))
+                    && !self.has_broken_infrastructure()
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether it explains the shards that are down: only an unreplicated one stops with its pod.
+    pub(super) fn explains_unavailable_shards(&self) -> bool {
+        self.replaced_pod().is_some_and(|pod| {
+            !self.view.observed.replication.groups.contains_key(pod)
+                && self.view.unavailable_shards().all(|shard| shard.name == pod)
+        })
+    }
+
+    /// Whether a shard or a replica is down, and the current operation is not the reason.
+    pub(super) fn has_unexplained_outage(&self) -> bool {
+        self.missing_replicas().is_some() && !self.explains_missing_replicas()
+            || self.view.unavailable_shards().next().is_some()
+                && !self.explains_unavailable_shards()
+    }
+
+    /// The orderly replacement of a pod: the stored one until it ends, or else one that begins.
+    pub(super) fn pod_replacement(&self) -> Option<Operation> {
+        let stored = self.before.operation.as_ref();
+        let stored = stored.and_then(|it| Some((it.kind, it.pod.as_deref()?, &it.start_time)));
+        let planned = self.pending.replacement.as_ref().map(|(kind, pod)| (*kind, pod.as_str()));
+        let is_planned = |name| planned.is_some_and(|(_, pod)| pod == name);
+        let (kind, pod, start) = stored
+            .filter(|(_, pod, _)| is_planned(*pod) || !self.is_replaced(pod))
+            .or_else(|| planned.or_else(|| self.evicted_pod()).map(|it| (it.0, it.1, self.now)))?;
+        let kind = match kind {
+            Kind::ReplaceVolume if self.view.pending_class().is_some() => Kind::ChangeStorageClass,
+            kind => kind,
+        };
+        let is_routine =
+            self.seconds_since(start) < MAX_ROUTINE_SECONDS && self.is_orderly(kind, pod);
+        is_routine.then(|| Operation {
+            kind,
+            pod: Some(pod.to_owned()),
+            start_time: start.clone(),
+            waiting_for: self.describe_replacement(kind, pod),
+        })
+    }
+
+    /// A pod of a healthy cluster that someone else has evicted or deleted.
+    fn evicted_pod(&self) -> Option<(Kind, &str)> {
+        let (view, before) = (self.view, self.before);
+        let holding = |of| before.condition(of).filter(|it| it.status == "True");
+        holding(ConditionType::Available)?;
+        if holding(ConditionType::Degraded).is_some_and(|it| it.reason != reason::SHARED_MACHINE) {
+            return None;
+        }
+        let ready_since = holding(ConditionType::Ready).map(|it| it.last_transition_time.0);
+        let name = self.ring_pods().find(|name| {
+            view.observed.pods.get(*name).is_none_or(|pod| {
+                // No reconcile may have seen its predecessor terminate.
+                let is_new = match ready_since {
+                    Some(since) => pod.changed_at > since.as_second(),
+                    None => {
+                        !pod.is_running
+                            && before.servers.iter().any(|it| it.name == *name && it.ready)
+                    }
+                };
+                pod.is_terminating || is_new && self.is_settling(name) && !self.is_back(name)
+            })
+        })?;
+        let is_drained = match view.observed.node(name) {
+            Some(node) => node.is_cordoned,
+            None => (view.observed.nodes.iter())
+                .any(|node| node.1.is_cordoned && view.can_volume_follow(name, node)),
+        };
+        let kind = if view.is_pvc_terminating(name) {
+            Kind::ReplaceVolume
+        } else if is_drained {
+            Kind::Drain
+        } else {
+            Kind::RestartPod
+        };
+        Some((kind, name))
+    }
+
+    /// Whether nothing is wrong, other than what the replacement of this pod causes.
+    fn is_orderly(&self, kind: Kind, name: &str) -> bool {
+        let (view, observed) = (self.view, self.view.observed);
+        let can_run = observed.pods.get(name).is_none_or(|pod| match (kind, &pod.node_name) {
+            _ if pod.failure.is_none() => true,
+            (Kind::UpdatePods, _) | (_, Some(_)) => false,
+            // Its volume may tie it to the node, until that is uncordoned.
+            (Kind::Drain, None) => true,
+            (_, None) => self.now.0.as_second() - pod.changed_at < MAX_SCHEDULING_SECONDS,
         });
-        let mut down = observed.pods.iter().filter(|(_, pod)| !pod.is_ready);
-        is_explained
-            && down.all(|(name, _)| replaced.is_some_and(|(replaced, _)| replaced == name))
-            && !self.has_failure()
+        let loses_data = view.is_pvc_terminating(name) && observed.replication.groups.is_empty();
+        let is_ready = |other| observed.pods.get(other).is_some_and(|pod| pod.is_ready);
+        can_run
+            && !loses_data
+            && self.ring_pods().all(|other| other == name || is_ready(other))
+            && observed.rollout.failed_create.is_none()
+            && !self.has_broken_infrastructure()
     }
 
-    /// Whether the last pod of a rolling update is still starting or catching up.
-    pub(super) fn is_rollout_ending(&self, before: &KvClusterStatus, now: &Time) -> bool {
-        before.condition(ConditionType::Progressing).is_some_and(|it| it.reason == reason::ROLLING)
-            && (self.is_restarting() || self.missing_replicas(before).is_some())
-            && self.is_routine_outage(now)
+    /// Whether the pod has returned, and no longer explains anything that is still down.
+    fn is_replaced(&self, name: &str) -> bool {
+        let is_healthy = self.missing_replicas().is_none() && self.outage().is_none();
+        !self.ring_pods().any(|pod| pod == name)
+            || self.is_back(name) && (is_healthy || !self.is_settling(name))
     }
 
-    fn has_failure(&self) -> bool {
-        let observed = self.observed;
-        !observed.rollout.router_failures.is_empty()
-            || observed.pods.values().any(|pod| pod.failure.is_some())
-            || observed.pods.keys().any(|pod| observed.unreachable_node(pod).is_some())
+    fn is_back(&self, name: &str) -> bool {
+        let (view, replication) = (self.view, &self.view.observed.replication);
+        view.observed.pods.get(name).is_some_and(|pod| pod.is_ready && !pod.is_terminating)
+            && !view.is_pvc_terminating(name)
+            && replication.groups_on(name).all(|group| group.is_in_sync_on(name))
+            && view.unavailable_shards().all(|shard| shard.name != name)
+    }
+
+    fn is_settling(&self, name: &str) -> bool {
+        let pod = self.view.observed.pods.get(name);
+        pod.is_some_and(|pod| self.now.0.as_second() - pod.changed_at < MAX_SETTLING_SECONDS)
+    }
+
+    /// The names of the pods whose shards are in the ring.
+    fn ring_pods(&self) -> impl Iterator<Item = &str> {
+        self.view.document.into_iter().flat_map(|it| it.listed()).map(|it| it.name.as_str())
+    }
+
+    /// Whether a node, a volume or the data of a replica has failed.
+    fn has_broken_infrastructure(&self) -> bool {
+        let observed = self.view.observed;
+        observed.pods.keys().any(|pod| observed.unreachable_node(pod).is_some())
+            || observed.replication.volume_decisions.values().any(|decision| {
+                let (VolumeDecision::Keep(cause, _)
+                | VolumeDecision::Schedule(cause, _)
+                | VolumeDecision::Delete(cause, _)) = decision;
+                !cause.is_healthy()
+            })
             || (observed.replication.groups.values())
                 .any(|group| group.status.hosts.values().any(|it| *it == SyncState::Diverged))
-            || self.blocking_problem().is_some()
+    }
+
+    fn describe_replacement(&self, kind: Kind, name: &str) -> String {
+        let awaited = match self.view.observed.pods.get(name) {
+            None => "to be created",
+            Some(pod) if pod.is_terminating => "to stop",
+            Some(pod) if pod.is_ready && self.pending.replacement.is_some() => "to stop",
+            Some(pod) if pod.node_name.is_none() => "to be scheduled",
+            Some(_) => "to start and catch up",
+        };
+        let context = match kind {
+            Kind::UpdatePods if self.pending.outdated_pods > 0 => Some(self.rollout_progress()),
+            Kind::ChangeStorageClass => self.view.class_progress(),
+            _ => self.view.scale_in_hold(),
+        };
+        let parts =
+            [Some(format!("waiting for pod {name} {awaited}")), self.pod_failure(name), context];
+        joined(parts.into_iter().flatten()).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::observed::NodeHealth;
-    use crate::status::Pending;
-    use crate::tests::{Case, at, replicated_cluster};
-
-    /// Updates `status`, and returns the reasons of `Progressing` and `Degraded`.
-    fn advance(case: &Case, status: &mut KvClusterStatus, second: i64) -> String {
-        *status = case.view(|view| {
-            let pending =
-                Pending { outdated_pods: view.plan().outdated_pods, ..Pending::default() };
-            view.status(pending, status, &at(second))
-        });
-        let reason = |of| &status.condition(of).unwrap().reason;
-        format!("{} {}", reason(ConditionType::Progressing), reason(ConditionType::Degraded))
-    }
-
-    #[test]
-    fn a_new_cluster_is_bootstrapping_until_it_is_available_or_overdue() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        let document = case.document.take();
-        assert_eq!(advance(&case, &mut status, 0), "Bootstrapping AsSpecified");
-        case.document = document;
-        case.observed.routers_available = 0;
-        assert_eq!(advance(&case, &mut status, 599), "Bootstrapping AsSpecified");
-        assert_eq!(advance(&case, &mut status.clone(), 600), "AsSpecified RoutersUnavailable");
-
-        case.observed.routers_available = 1;
-        assert_eq!(advance(&case, &mut status, 599), "AsSpecified AsSpecified");
-        case.observed.routers_available = 0;
-        assert_eq!(advance(&case, &mut status, 599), "AsSpecified RoutersUnavailable");
-    }
-
-    #[test]
-    fn the_replicas_of_a_new_cluster_may_start_late() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        let document = case.document.take();
-        advance(&case, &mut status, 0);
-        case.set_replicas_on("demo-2", SyncState::Unreachable);
-        assert_eq!(advance(&case, &mut status, 1), "Bootstrapping AsSpecified");
-        case.document = document;
-        assert_eq!(advance(&case, &mut status, 599), "Bootstrapping AsSpecified");
-        assert_eq!(advance(&case, &mut status.clone(), 600), "Copying CopiesMissing");
-        advance(&replicated_cluster(3), &mut status, 599);
-        assert_eq!(advance(&case, &mut status, 599), "Copying CopiesMissing");
-    }
-
-    #[test]
-    fn a_fault_before_the_first_restart_of_an_update_is_not_routine() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        case.pod("demo-0").revision = "old".to_owned();
-        assert_eq!(advance(&case, &mut status, 9_000), "Rolling AsSpecified");
-        case.set_replicas_on("demo-1", SyncState::Unreachable);
-        assert_eq!(advance(&case, &mut status, 9_001), "Restarting CopiesMissing");
-    }
-
-    #[test]
-    fn a_health_issue_during_an_update_is_routine_unless_it_lasts() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        case.pod("demo-0").revision = "old".to_owned();
-        assert_eq!(advance(&case, &mut status, 0), "Rolling AsSpecified");
-
-        let mut case = replicated_cluster(3);
-        case.pod("demo-0").changed_at = 1;
-        for group in case.observed.replication.groups.values_mut() {
-            group.health_issues.insert("demo-1".to_owned(), "it is stopping".to_owned());
-        }
-        assert_eq!(advance(&case, &mut status, 120), "Rolling AsSpecified");
-        assert_eq!(advance(&case, &mut status, 121), "AsSpecified CopiesMissing");
-    }
-
-    #[test]
-    fn telling_the_shards_a_new_leaders_address_is_not_scaling() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        case.ring.state = rebalance::ClusterState::Moving;
-        assert_eq!(advance(&case, &mut status, 0), "AsSpecified AsSpecified");
-        case.ring.is_balance_pending = true;
-        assert_eq!(advance(&case, &mut status, 0), "Scaling AsSpecified");
-    }
-
-    #[test]
-    fn an_update_is_rolling_until_its_last_pod_is_in_sync_unless_something_fails() {
-        let mut case = replicated_cluster(3);
-        let mut status = KvClusterStatus::default();
-        case.pod("demo-0").revision = "old".to_owned();
-        assert_eq!(advance(&case, &mut status, 0), "Rolling AsSpecified");
-        let mut failed = case.clone();
-        failed.node("m1").health = NodeHealth::Unreachable;
-        failed.set_replicas_on("demo-1", SyncState::Unreachable);
-        assert_eq!(advance(&failed, &mut status.clone(), 1), "Restarting CopiesMissing");
-
-        let mut case = replicated_cluster(3);
-        case.pod("demo-0").changed_at = 1;
-        case.set_replicas_on("demo-0", SyncState::Lagging);
-        assert_eq!(advance(&case, &mut status, 1), "Rolling AsSpecified");
-        assert_eq!((status.phase.as_deref(), status.in_sync_copies), (Some("Rolling"), Some(2)));
-        let mut crashing = case.clone();
-        crashing.pod("demo-0").failure = Some("it keeps exiting".to_owned());
-        assert_eq!(advance(&crashing, &mut status.clone(), 2), "Copying CopiesMissing");
-        let mut second_fault = case.clone();
-        second_fault.pod("demo-1").is_ready = false;
-        assert_eq!(advance(&second_fault, &mut status.clone(), 2), "Copying CopiesMissing");
-        let mut elsewhere = replicated_cluster(3);
-        elsewhere.pod("demo-0").changed_at = 1;
-        elsewhere.set_replicas_on("demo-1", SyncState::Unreachable);
-        assert_eq!(advance(&elsewhere, &mut status.clone(), 120), "Rolling AsSpecified");
-        assert_eq!(advance(&elsewhere, &mut status.clone(), 121), "Copying CopiesMissing");
-        assert_eq!(advance(&case, &mut status, 600), "Rolling AsSpecified");
-        assert_eq!(advance(&case, &mut status.clone(), 601), "Copying CopiesMissing");
-        assert_eq!(advance(&replicated_cluster(3), &mut status, 601), "AsSpecified AsSpecified");
-    }
-}
+mod tests;

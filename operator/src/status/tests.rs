@@ -172,7 +172,7 @@ fn a_lost_volume_names_the_remedy() {
     case.ring.lost = vec![LostVolume { shard, share: 0.5, ranges: ring::RangeSet::default() }];
     let backup = serde_json::json!({ "location": "/", "volumeClaim": "a", "continuous": true });
     case.cluster.spec.backup = serde_json::from_value(backup).unwrap();
-    let message = case.view(|view| view.describe_data_loss()).unwrap();
+    let message = case.report(|it| it.describe_data_loss()).unwrap();
     assert!(message.contains("restore demo --namespace shop --shard demo-1 --at "), "{message}");
     case.cluster.spec.backup = None;
     let status =
@@ -184,9 +184,9 @@ fn a_lost_volume_names_the_remedy() {
 #[test]
 fn pending_pod_updates_and_volume_expansions_are_reported() {
     let case = stable_cluster(2);
-    let pending = Pending { outdated_pods: 1, growing_volumes: 1, is_workload_stale: false };
+    let pending = Pending { outdated_pods: 1, growing_volumes: 1, ..Pending::default() };
     case.assert_status_with(pending, "Rolling", &["Progressing=True Rolling"]);
-    let pending = Pending { outdated_pods: 0, growing_volumes: 1, is_workload_stale: false };
+    let pending = Pending { outdated_pods: 0, growing_volumes: 1, ..Pending::default() };
     case.assert_status_with(pending, "GrowingVolumes", &["Progressing=True GrowingVolumes"]);
 }
 
@@ -194,7 +194,7 @@ fn pending_pod_updates_and_volume_expansions_are_reported() {
 fn an_update_that_waits_for_a_backup_says_so() {
     let mut case = stable_cluster(2);
     case.shard_status("demo-0").has_open_snapshot = true;
-    let pending = Pending { outdated_pods: 1, growing_volumes: 0, is_workload_stale: false };
+    let pending = Pending { outdated_pods: 1, growing_volumes: 0, ..Pending::default() };
     let status = case.assert_status_with(pending, "Rolling", &["Progressing=True Rolling"]);
     assert!(status.conditions.iter().any(|it| it.message.contains("waiting for a backup")));
 }
@@ -222,8 +222,9 @@ fn an_expansion_that_makes_no_progress_is_reported_after_five_minutes() {
     case.cluster.storage_bytes = 2 << 30;
     case.pvc("demo-1").capacity = "1Gi".to_owned();
     case.pvc("demo-1").pending_resize = Some(("FileSystemResizePending".to_owned(), 0));
-    assert_eq!(case.view(|view| view.stuck_volume(&at(299))), None);
-    let message = case.view(|view| view.stuck_volume(&at(300))).unwrap();
+    let degraded = |second| case.status(&KvClusterStatus::default(), second).conditions.remove(2);
+    assert_eq!(degraded(299).status, "False");
+    let message = degraded(300).message;
     assert!(message.contains("demo-1 has not grown for 5 minutes"), "{message}");
 }
 
@@ -395,7 +396,7 @@ fn a_cluster_that_continues_from_its_last_replica_stays_degraded() {
 
 #[test]
 fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
-    let blocked = |case: &Case| case.view(|view| view.blocking_problem()).unwrap_or_default();
+    let blocked = |case: &Case| case.report(|it| it.blocking_problem()).unwrap_or_default();
     let (mut single, mut case) = (stable_cluster(3), replicated_cluster(3));
     single.pod("demo-1").node_name = Some("m1".to_owned());
     single.pvc("demo-1").is_terminating = true;

@@ -10,6 +10,7 @@ mod exit_report;
 mod limits;
 pub mod names;
 mod network;
+mod operation;
 mod pods;
 mod rules;
 mod schemas;
@@ -31,6 +32,7 @@ pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
 pub use limits::{DatabaseLimit, Limits, UserLimit};
 pub use network::{ExternalTrafficPolicy, NetworkPolicySettings, ServiceSettings, ServiceType};
+pub use operation::{Operation, OperationKind, ReplicaRemoval};
 pub use pods::*;
 pub use status::{
     BalanceStatus, ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus,

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupStatus, SucceededJob};
+use crate::operation::{Operation, ReplicaRemoval};
 use crate::schemas;
 use crate::tls::TlsStatus;
 
@@ -52,6 +53,9 @@ pub struct KvClusterStatus {
     /// A short summary of what the cluster is doing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
+    /// The work in progress, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Operation>,
     /// Size of the smallest volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
@@ -87,6 +91,9 @@ pub struct KvClusterStatus {
     /// PVCs that the operator will delete unless the reason for replacing them goes away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_replacements: Vec<VolumeReplacement>,
+    /// The deletion of replicas that `copies: 1` will cause, unless it is set back to 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_removal: Option<ReplicaRemoval>,
     /// Unsuccessful attempts to move a pod off a node or zone that it shares with other storage
     /// pods, as `<pod>/<node or zone>`. The operator does not retry them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

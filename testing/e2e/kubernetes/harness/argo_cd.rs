@@ -1,13 +1,29 @@
 //! Shell. Runs the chart's Argo CD health check. It runs as a script in a cluster, since ringkv and
 //! Argo CD both embed Lua 5.1.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::settings::root;
+use super::watch::Event;
 
 impl Cluster {
+    /// Checks that Argo CD would have reported none of these states of the KvCluster as degraded.
+    pub(crate) fn require_never_degraded(&self, statuses: &[Event]) -> anyhow::Result<()> {
+        let verdicts = self.argo_cd_health(statuses.iter().map(|event| &event.object))?;
+        for (event, verdict) in statuses.iter().zip(verdicts) {
+            let Value::Object(status) = &event.object["status"] else { continue };
+            let is_routine = ["Healthy", "Progressing"].contains(&&*verdict);
+            ensure!(
+                is_routine,
+                "{verdict}: {:#}",
+                json!([status.get("operation"), status.get("conditions")])
+            );
+        }
+        Ok(())
+    }
+
     /// Returns the health that Argo CD would report for each of these KvClusters.
     pub(crate) fn argo_cd_health<'a>(
         &self,

@@ -36,6 +36,7 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
         let drained = drained.context("all storage pods are on the client's node")?;
         let mut load = Load::start(&cluster, Settings::default(), Some(client_node))?;
         let watch = Watch::storage_pods(&cluster)?;
+        let statuses = Watch::resource(&cluster)?;
         let started_at = unix_ms();
         let node = nodes::drain(namespace.settings, drained)?;
         let left = cluster.pods("node")?.values().filter(|pod| node_of(pod) == drained).count();
@@ -50,6 +51,7 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
             }
         }
         load.record_outage(Victim::Router, started_at);
+        cluster.require_never_degraded(&statuses.stop()?)?;
         require_one_at_a_time(&watch.stop()?)?;
         load.finish().map(drop)
     })

@@ -55,6 +55,7 @@ fn separate(namespace: &Namespace, volumes: Volumes, shards: usize) -> anyhow::R
     fixture.require_no_errors("the replicas are spread", Duration::MAX)?;
 
     let statuses = statuses.stop()?;
+    cluster.require_never_degraded(&statuses)?;
     let moved = require_one_move(&pods.stop()?, &statuses, shards, third)?;
     match volumes {
         Volumes::NodeBound => audit.require_only(&format!("data-{moved}"), "SharedMachine")?,

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use super::node_failures::{FAILOVER_GOAL, victim, wait_replica_down};
 use super::pvcs::{Audit, require_kept, wait_replaced};
 use super::{Fixture, LOW_RATE, REPLACE_AFTER_SECONDS, Volumes, healing_spec, node_of};
-use crate::harness::cluster::{SETTLE_TIMEOUT, condition};
+use crate::harness::cluster::{SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::{Namespace, exclusive_scenario};
 use crate::harness::pool::Pool;
 use crate::harness::undo::Undo;
+use crate::harness::watch::Watch;
 use crate::harness::{nodes, operator};
 
 /// `replaceAfterSeconds` during the power cut: long enough for the last node to start.
@@ -51,9 +52,14 @@ fn heal(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<()> {
     let (spare, _added) = nodes::add_spare(settings)?;
     let zone = format!("topology.kubernetes.io/zone={}", nodes::zones(settings)?[&node]);
     Kubectl::cluster(settings).run(&["label", "node", &spare, &zone, "--overwrite"])?;
+    let statuses = Watch::resource(&fixture.cluster)?;
     pool.add(&spare)?;
     wait_replaced(&fixture.cluster, &pvc, &uid)?;
     require_healed(&mut fixture, "a spare node joins")?;
+    // The lost node degrades the cluster, but nothing blocks the replacement.
+    for event in statuses.stop()? {
+        ensure!(!has_reason(&event.object, "Progressing", "Blocked"), "{}", event.object["status"]);
+    }
     audit.require_only(&pvc, "NodeUnreachable")?;
     fixture.finish()
 }

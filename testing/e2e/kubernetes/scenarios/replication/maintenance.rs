@@ -7,11 +7,12 @@ use e2e::random::Random;
 use e2e::resp::Client;
 use serde_json::json;
 
-use super::{Fixture, spec};
+use super::{Fixture, REPLACE_AFTER_SECONDS, spec};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::settings::Settings;
 use crate::harness::undo::Undo;
+use crate::harness::watch::Watch;
 use crate::harness::{kubectl, nodes, operator};
 use crate::scenarios::image_roll::wait_image;
 
@@ -29,16 +30,27 @@ fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
             return Ok(());
         }
         let mut fixture = Fixture::start(namespace, &spec(namespace))?;
-        for (number, node) in nodes.iter().enumerate() {
-            if number > 0 {
-                fixture.rescale()?;
-            }
-            // Uncordon immediately, because a pod with a node-bound volume waits for its node.
+        let statuses = Watch::resource(&fixture.cluster)?;
+        // Uncordon immediately, because a pod with a node-bound volume waits for its node.
+        drop(nodes::drain(settings, &nodes[0])?);
+        fixture.settle()?;
+        fixture.cluster.require_never_degraded(&statuses.stop()?)?;
+        fixture.require_no_errors("a drain", LEADERSHIP_TRANSFER_GOAL)?;
+        for node in &nodes[1..] {
+            fixture.rescale()?;
             drop(nodes::drain(settings, node)?);
-            fixture.require_no_errors("a drain", LEADERSHIP_TRANSFER_GOAL)?;
+            fixture.require_no_errors("a drain while scaling", LEADERSHIP_TRANSFER_GOAL)?;
         }
+        if fixture.shards == 3 {
+            fixture.rescale()?;
+        }
+        fixture.settle()?;
+        let statuses = Watch::resource(&fixture.cluster)?;
+        fixture.shards = 3;
         let node = json!({ "maxClients": 5_000, "resources": { "requests": { "cpu": "50m" } } });
-        fixture.cluster.patch_spec(&json!({ "image": settings.next_image, "node": node }))?;
+        fixture
+            .cluster
+            .patch_spec(&json!({ "replicas": 3, "image": settings.next_image, "node": node }))?;
         wait_image(&fixture.cluster, &settings.next_image)?;
         fixture.settle_spread()?;
         fixture.cluster.wait_status(fixture.shards, 3)?;
@@ -47,6 +59,8 @@ fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
         let pod = fixture.cluster.pod("demo-1")?;
         fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
         fixture.cluster.wait_replaced(&pod)?;
+        fixture.settle()?;
+        fixture.cluster.require_never_degraded(&statuses.stop()?)?;
         fixture.require_no_errors("a deleted pod", LEADERSHIP_TRANSFER_GOAL)?;
         fixture.finish()
     })
@@ -71,11 +85,34 @@ fn the_replication_factor_changes_from_one_to_three_and_back() -> anyhow::Result
             let metrics = namespace.kubectl.raw(&path)?;
             ensure!(metrics.contains("ringkv_copy_leads{server=\"demo-2\"} "), "{metrics}");
         }
+        revert_lower_factor(&fixture)?;
+        fixture.cluster.patch_spec(&json!({ "replaceAfterSeconds": REPLACE_AFTER_SECONDS }))?;
         // Force a failover, so that the replica that stays at factor 1 has to become leader again.
         fixture.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
         change_replication_factor(&mut fixture, 1)?;
         ensure!(fixture.cluster.pod("demo-0")?["metadata"]["uid"] == first, "a pod was restarted");
         ballast(&fixture, n_bytes, false)?;
+        fixture.finish()
+    })
+}
+
+/// The notice before replicas are deleted is longer than any wait here.
+#[test]
+fn the_size_and_the_replication_factor_change_in_one_update() -> anyhow::Result<()> {
+    scenario("copies-resize", |namespace| {
+        let mut spec = spec(namespace);
+        (spec["replicas"], spec["replaceAfterSeconds"]) = (json!(5), json!(86_400));
+        let mut fixture = Fixture::start(namespace, &spec)?;
+        for (shards, factor, event) in
+            [(2, 1, "ReplicationFactorLowered"), (3, 3, "ReplicationFactorRaised")]
+        {
+            fixture.shards = shards;
+            fixture.cluster.patch_spec(&json!({ "replicas": shards, "copies": factor }))?;
+            let status = &fixture.settle()?["status"];
+            ensure!(status["copies"] == format!("{factor}/{factor}"), "{status}");
+            fixture.require_recovery(event, Duration::MAX)?;
+            fixture.require_event(event)?;
+        }
         fixture.finish()
     })
 }
@@ -165,6 +202,23 @@ pub(super) fn run(cluster: &Cluster, command: &str) -> anyhow::Result<()> {
     let output =
         kubectl::run(settings.command("sh").args(["-c", &script]).arg(&settings.kubectl), None)?;
     ensure!(output.succeeded, "{command}: {output:?}");
+    Ok(())
+}
+
+/// Checks that `copies: 1` is only announced at first, and can be taken back.
+fn revert_lower_factor(fixture: &Fixture) -> anyhow::Result<()> {
+    let (cluster, statuses) = (&fixture.cluster, Watch::resource(&fixture.cluster)?);
+    cluster.patch_spec(&json!({ "copies": 1 }))?;
+    cluster.wait_warning("ReplicaRemovalScheduled")?;
+    let status = &cluster.get()?["status"];
+    ensure!(status["replicaRemoval"]["time"].is_string(), "{status}");
+    cluster.patch_spec(&json!({ "copies": 3 }))?;
+    let status = &fixture.settle()?["status"];
+    ensure!(status["replicaRemoval"].is_null(), "{status}");
+    for event in statuses.stop()? {
+        let status = &event.object["status"];
+        ensure!(status["copies"].as_str().is_some_and(|it| it.ends_with("/3")), "{status}");
+    }
     Ok(())
 }
 

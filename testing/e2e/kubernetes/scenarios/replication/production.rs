@@ -130,7 +130,7 @@ impl<'a> Life<'a> {
 
     /// The evicted pod can only share the other node of its zone, and has to be moved back.
     fn drain(&mut self) -> anyhow::Result<()> {
-        self.step("a node is drained", Impact::Visible, |Life { cluster, client_node, .. }| {
+        self.step("a node is drained", Impact::Routine, |Life { cluster, client_node, .. }| {
             let pods = cluster.pods("node")?;
             let pod = pods.values().find(|pod| node_of(pod) != *client_node).context("no pod")?;
             let _drained = nodes::drain(cluster.settings, node_of(pod))?;

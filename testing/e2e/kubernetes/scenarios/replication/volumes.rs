@@ -25,9 +25,11 @@ fn a_lost_volume_and_the_death_of_all_pods_lose_nothing() -> anyhow::Result<()> 
     scenario("copies-volumes", |namespace| {
         let mut fixture = Fixture::start(namespace, &spec(namespace))?;
         let (cluster, before) = (fixture.cluster.clone(), fixture.cluster.pod("demo-0")?);
+        let statuses = Watch::resource(&cluster)?;
         lose_volumes(&cluster, &["demo-0"])?;
         cluster.wait_replaced(&before)?;
         fixture.settle()?;
+        cluster.require_never_degraded(&statuses.stop()?)?;
         fixture.require_no_errors("a PVC is deleted with its pod", Duration::MAX)?;
 
         fixture.rescale()?;
