@@ -8,6 +8,7 @@ mod recovery;
 mod replication;
 mod rollout;
 mod routine;
+mod storage;
 mod volumes;
 
 use crd::{
@@ -98,7 +99,7 @@ impl<'a> Reporter<'a> {
         ];
         let spread = spread.map(|state| (ConditionType::Spread, state));
         let colocated = self.colocated().map(|state| (ConditionType::Colocated, state));
-        let growth = self.view.auto_growth().map(|state| (ConditionType::AutoGrowth, state));
+        let growth = self.auto_growth().map(|state| (ConditionType::AutoGrowth, state));
         let (selector, autoscaler_resume_time) = self.autoscaler_selector();
         let status = KvClusterStatus {
             observed_generation: generation,

@@ -5,7 +5,7 @@ mod growth;
 
 pub(crate) use self::growth::GrowthTimer;
 use crate::pvc_metadata::PvcMetadata;
-use crate::quantity::{bytes, from_bytes};
+use crate::quantity::bytes;
 use crate::view::View;
 
 impl View<'_> {
@@ -50,20 +50,6 @@ impl View<'_> {
         let requests = self.used_pvcs().filter_map(|(_, pvc)| bytes(&pvc.size));
         requests.min() > Some(self.cluster.storage_bytes)
     }
-
-    /// Describes the volumes if one is larger than the spec could have made it.
-    pub(crate) fn describe_larger_volumes(&self) -> Option<String> {
-        let largest = self.observed.largest_volume(&self.cluster.shards());
-        let limit = self.cluster.max_storage_bytes.unwrap_or(self.cluster.storage_bytes);
-        (largest > limit).then(|| {
-            format!(
-                "spec.storage asks for {}, but the volumes have up to {} and cannot shrink; they \
-                 stay as they are",
-                from_bytes(limit),
-                from_bytes(largest)
-            )
-        })
-    }
 }
 
 #[cfg(test)]
@@ -88,12 +74,12 @@ mod tests {
     fn a_lower_size_is_reported_and_new_volumes_match_the_existing_ones() {
         let mut case = stable_cluster(2);
         case.observed.stateful_set.as_mut().unwrap().pvc_size = Some("1Gi".to_owned());
-        assert_eq!(case.view(|view| view.describe_larger_volumes()), None);
+        assert_eq!(case.report(|it| it.describe_larger_volumes()), None);
         for (pod, steps) in [("demo-0", &[][..]), ("demo-1", &["recreate the StatefulSet"])] {
             case.pvc(pod).size = "2Gi".to_owned();
             case.pvc(pod).capacity = "2Gi".to_owned();
             assert_eq!(case.steps(), steps);
-            let message = case.view(|view| view.describe_larger_volumes()).unwrap();
+            let message = case.report(|it| it.describe_larger_volumes()).unwrap();
             assert!(message.contains("asks for 1Gi, but the volumes have up to 2Gi"), "{message}");
         }
         case.observed.stateful_set.as_mut().unwrap().pvc_size = Some("2Gi".to_owned());

@@ -55,7 +55,8 @@ impl<'a> View<'a> {
     }
 
     /// Whether replicas are being deleted, which frees the room that a scale-in may need. A shard
-    /// keeps its replicas while its own pod cannot hold the last one, and must be able to leave then.
+    /// keeps its replicas while its own pod cannot hold the last one, and must still be able to
+    /// leave.
     fn is_lowering_factor(&self) -> bool {
         let replication = &self.observed.replication;
         let mut members = self.document.into_iter().flat_map(|document| &document.members);

@@ -17,7 +17,7 @@ pub(crate) enum FactorDelay {
     /// Lowering it deletes replicas, so that is announced first.
     Notice(ReplicaRemoval),
     /// It is raised after the scale-out to three or more shards. A new replicated shard joins only
-    /// once it has replicas, so a lack of room for those would keep full shards from being relieved.
+    /// once it has replicas, so a lack of room for those would block the scale-out.
     ScaleOut,
 }
 

@@ -35,7 +35,7 @@ impl Reporter<'_> {
         let tokens =
             self.view.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
         let others =
-            [self.view.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
+            [self.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
         joined(all.chain(tokens).chain(others.into_iter().flatten()))
             .unwrap_or_else(|| "no problems detected".to_owned())
     }

@@ -120,7 +120,7 @@ impl Reporter<'_> {
             let message = "waiting for Kubernetes to observe the new spec";
             return Some((Kind::UpdateWorkloads, message.to_owned()));
         }
-        Some((Kind::ChangeStorageClass, self.view.class_progress()?))
+        Some((Kind::ChangeStorageClass, self.class_progress()?))
     }
 
     fn replica_work(&self) -> Option<(Kind, String)> {

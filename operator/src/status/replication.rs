@@ -120,9 +120,7 @@ impl Reporter<'_> {
     /// Describes replica problems of shards that are still serving. Having too few replicas is
     /// normal while the replication factor is being raised, but not during recovery.
     pub(super) fn missing_replicas(&self) -> Option<String> {
-        let degraded =
-            self.before.condition(ConditionType::Degraded).filter(|it| it.status == "True");
-        let is_recovering = degraded.is_some_and(|it| it.reason != reason::SHARED_MACHINE);
+        let is_recovering = self.was_degraded();
         let groups = self
             .view
             .observed

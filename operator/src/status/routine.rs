@@ -16,6 +16,8 @@ pub(super) const MAX_ROUTINE_SECONDS: i64 = 600;
 const MAX_SETTLING_SECONDS: i64 = 120;
 /// For this many seconds, the scheduler may refuse a new pod because its volume is not ready.
 const MAX_SCHEDULING_SECONDS: i64 = 30;
+/// For this many seconds, a shard may be down while its replication factor changes.
+const MAX_SWITCH_SECONDS: i64 = 30;
 
 impl Reporter<'_> {
     pub(super) fn seconds_since(&self, time: &Time) -> i64 {
@@ -64,12 +66,37 @@ impl Reporter<'_> {
         })
     }
 
-    /// Whether it explains the shards that are down: only an unreplicated one stops with its pod.
+    /// Whether it explains the shards that are down. Only an unreplicated one stops with its pod.
     pub(super) fn explains_unavailable_shards(&self) -> bool {
         self.replaced_pod().is_some_and(|pod| {
             !self.view.observed.replication.groups.contains_key(pod)
                 && self.view.unavailable_shards().all(|shard| shard.name == pod)
-        })
+        }) || self.is_switching_factor()
+    }
+
+    /// Whether healthy shards are restarting, because they start or stop being replicated.
+    fn is_switching_factor(&self) -> bool {
+        let (view, before) = (self.view, self.before);
+        let down = before.condition(ConditionType::Available).filter(|it| it.status == "False");
+        let is_changing = match view.cluster.replication_factor {
+            // The last shard to switch has no replicas left to show for it.
+            1 => down.is_some() || before.servers.iter().any(|shard| !shard.copies.is_empty()),
+            _ => self.operation.as_ref().is_some_and(|it| it.kind == Kind::RaiseReplicationFactor),
+        };
+        let runs = |name| {
+            !view.observed.is_unreachable(name)
+                && view.observed.pods.get(name).is_some_and(|pod| pod.failure.is_none())
+        };
+        is_changing
+            && !self.was_degraded()
+            && down
+                .is_none_or(|it| self.seconds_since(&it.last_transition_time) < MAX_SWITCH_SECONDS)
+            && self.ring_pods().all(runs)
+    }
+
+    pub(super) fn was_degraded(&self) -> bool {
+        let degraded = self.before.condition(ConditionType::Degraded);
+        degraded.is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE)
     }
 
     /// Whether a shard or a replica is down, and the current operation is not the reason.
@@ -107,7 +134,7 @@ impl Reporter<'_> {
         let (view, before) = (self.view, self.before);
         let holding = |of| before.condition(of).filter(|it| it.status == "True");
         holding(ConditionType::Available)?;
-        if holding(ConditionType::Degraded).is_some_and(|it| it.reason != reason::SHARED_MACHINE) {
+        if self.was_degraded() {
             return None;
         }
         let ready_since = holding(ConditionType::Ready).map(|it| it.last_transition_time.0);
@@ -207,7 +234,7 @@ impl Reporter<'_> {
         };
         let context = match kind {
             Kind::UpdatePods if self.pending.outdated_pods > 0 => Some(self.rollout_progress()),
-            Kind::ChangeStorageClass => self.view.class_progress(),
+            Kind::ChangeStorageClass => self.class_progress(),
             _ => self.view.scale_in_hold(),
         };
         let parts =

@@ -32,14 +32,6 @@ impl<'a> View<'a> {
         Some(format!("no volume moves to StorageClass {class:?}, because {why}"))
     }
 
-    /// Describes a move that is in progress.
-    pub(crate) fn class_progress(&self) -> Option<String> {
-        let class = self.pending_class()?;
-        let n_left = self.pvcs_outside(class).count();
-        let n_pods = self.cluster.spec.replicas;
-        Some(format!("{n_left} of {n_pods} volumes still have to move to StorageClass {class}"))
-    }
-
     /// The pod whose volume is next. There is none until the previous pod runs on its new volume.
     pub(crate) fn class_change(&self) -> Option<(&'a str, ReplacementCause)> {
         let class = self.class_of_replacements()?;
@@ -75,7 +67,7 @@ impl<'a> View<'a> {
     }
 
     /// The PVCs of desired pods that have another class, by pod name.
-    fn pvcs_outside(
+    pub(crate) fn pvcs_outside(
         &self,
         class: &'a String,
     ) -> impl Iterator<Item = (&'a str, &'a ObservedPvc)> + use<'a> {

@@ -5,12 +5,10 @@
 
 use std::time::Duration;
 
-use crd::condition_reasons as reason;
 use shard_api::Usage;
 
-use crate::condition::ConditionState;
 use crate::observed::ObservedPvc;
-use crate::quantity::{bytes, from_bytes};
+use crate::quantity::bytes;
 use crate::view::View;
 
 /// The share of a volume at which it grows. The alert RingkvDiskAlmostFull fires at 0.85.
@@ -79,43 +77,17 @@ impl<'a> View<'a> {
         (next > capacity).then_some(next)
     }
 
-    /// Builds the condition `AutoGrowth`, if the spec has a maximum size.
-    pub(crate) fn auto_growth(&self) -> Option<ConditionState> {
-        let max = self.cluster.max_storage_bytes?;
-        let limit = from_bytes(max);
-        let smallest = self.observed.smallest_volume(&self.cluster.shards()).and_then(bytes);
-        let mut measurements = self.measurements();
-        let shared = measurements.find(|it| {
+    /// A pod whose volume is part of a larger file system.
+    pub(crate) fn pod_on_shared_file_system(&self) -> Option<&'a str> {
+        let shared = self.measurements().find(|it| {
             // The file system grows before the PVC reports its new capacity.
             it.file_system_percent() > MAX_FILE_SYSTEM_PERCENT && it.capacity >= self.volume_bytes()
         });
-        let fixed = self.used_pvcs().find(|(_, pvc)| self.has_fixed_size(pvc));
-        Some(if smallest >= Some(max) {
-            let message = format!(
-                "the volumes have reached spec.storage.maxSize, {limit}; raise it or add shards \
-                 before they are full"
-            );
-            ConditionState::no(reason::MAXIMUM_REACHED, message)
-        } else if let Some((_, pvc)) = fixed {
-            let message = format!(
-                "the storage class of PVC {} does not allow expansion; allow it, or change \
-                 spec.storage.class",
-                pvc.name
-            );
-            ConditionState::no(reason::NOT_EXPANDABLE, message)
-        } else if let Some(Measurement { pod_name, .. }) = shared {
-            let message = format!(
-                "the volume of {pod_name} is part of a larger file system, so expanding it would \
-                 add no space; watch that file system instead"
-            );
-            ConditionState::no(reason::SHARED_FILE_SYSTEM, message)
-        } else {
-            ConditionState::yes(reason::BELOW_MAXIMUM, format!("the volumes can grow to {limit}"))
-        })
+        shared.map(|it| it.pod_name)
     }
 
     /// The bound PVCs of the pods that stay or may still own data, by pod name.
-    pub(super) fn used_pvcs(
+    pub(crate) fn used_pvcs(
         &self,
     ) -> impl Iterator<Item = (&'a String, &'a ObservedPvc)> + use<'a> {
         let view = *self;
@@ -148,6 +120,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::quantity::from_bytes;
     use crate::tests::{Case, replicated_cluster};
 
     const GIB: u64 = 1 << 30;
@@ -183,7 +156,7 @@ mod tests {
     }
 
     fn condition(case: &Case) -> &'static str {
-        case.view(|view| view.auto_growth()).unwrap().reason
+        case.report(|it| it.auto_growth()).unwrap().reason
     }
 
     #[test]

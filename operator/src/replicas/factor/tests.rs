@@ -143,3 +143,22 @@ fn a_raise_that_does_not_fit_waits_and_says_so() {
         assert_eq!(message, "creating three replicas of each shard: no room");
     }
 }
+
+#[test]
+fn a_shard_may_restart_briefly_when_its_factor_changes() {
+    for (case, factor) in [(stable_cluster(3), 3), (replicated_cluster(3), 1)] {
+        let mut run = Run::new(case);
+        run.case.observed.replication.reachable = (0..3).map(|it| (pod_name(it), 1)).collect();
+        run.reconcile(3, factor, 0);
+        run.case.observed.replication.groups.clear();
+        run.case.shard_status("demo-0").ready = false;
+        let mut crashed = run.clone();
+        crashed.case.observed.replication.reachable.remove("demo-0");
+        let is_degraded = |run: &mut Run, second| {
+            run.reconcile(3, factor, second);
+            run.status.condition(ConditionType::Degraded).unwrap().status == "True"
+        };
+        assert!(is_degraded(&mut crashed, 600));
+        assert_eq!([600, 629, 630].map(|it| is_degraded(&mut run, it)), [false, false, true]);
+    }
+}
