@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crd::ConditionType::{Progressing, UpgradeHeld};
-use crd::condition_reasons::UPGRADE_QUEUED;
 use crd::KvClusterStatus;
 use crd::api::ClusterName;
+use crd::condition_reasons::UPGRADE_QUEUED;
 
 use super::Check;
 use crate::validate::ValidCluster;

@@ -141,8 +141,14 @@ impl Inspector {
         }
         let (survey, members) = (self.survey().await?, shard_names(&self.cluster, shards));
         let mut preview = self.observer.preview(&survey, Some(members), estimate, sites).await?;
-        let factor = self.read(|resource| resource.desired.replication_factor);
-        if shards < factor {
+        let (factor, is_required) =
+            self.read(|resource| (resource.desired.replication_factor, resource.requires_replicas));
+        if shards < factor && !is_required {
+            preview.warnings.push(format!(
+                "with fewer than {factor} shards, the cluster first deletes all but one replica of \
+                 each, and then survives the loss of no volume"
+            ));
+        } else if shards < factor {
             preview.refused.push(format!(
                 "a replication factor of {factor} needs at least {factor} shards; set spec.copies \
                  to 1 first"

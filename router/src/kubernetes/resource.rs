@@ -22,6 +22,8 @@ pub(crate) struct Resource<'a> {
     pub(super) reported: KvClusterStatus,
     /// The shards and the replication factor that the spec asks for.
     pub(super) desired: Desired,
+    /// Whether `spec.copies` is 3, so that the API server refuses fewer pods.
+    pub(super) requires_replicas: bool,
 }
 
 impl<'a> Resource<'a> {
@@ -42,9 +44,9 @@ impl<'a> Resource<'a> {
             _ => members.map(|member| member.name.clone()).collect(),
         };
         let copies: Option<usize> = field(observed, "/spec/copies");
-        let replication_factor = copies.unwrap_or(if reported.is_replicated() { 3 } else { 1 });
+        let replication_factor = if reported.is_replicated() { 3 } else { copies.unwrap_or(1) };
         let desired = Desired { shards, replication_factor, ..Desired::default() };
-        Self { cluster, observed, reported, desired }
+        Self { cluster, observed, reported, desired, requires_replicas: copies == Some(3) }
     }
 
     /// The condition of this type, if it has the given truth value.

@@ -313,7 +313,7 @@ pub struct PvcRetentionPolicy {
     /// Applies to the PVC of a shard that has left the ring, after all of its data has moved to the
     /// other shards.
     pub when_scaled: PvcRetention,
-    /// Applies to all PVCs when the KvCluster is deleted.
+    /// Applies to all PVCs and the generated credentials when the KvCluster is deleted.
     pub when_deleted: PvcRetention,
     /// Applies if `copies` is 3 and a volume is lost, is unreachable, pins two replicas of a shard
     /// to one node, or has an earlier storage class. With Retain, the operator never deletes the
