@@ -19,7 +19,6 @@ mod metrics;
 mod observed;
 mod plan;
 mod pvc_metadata;
-mod quantity;
 mod quota;
 mod reconcile;
 mod replicas;
@@ -33,6 +32,8 @@ mod validate;
 mod verdict;
 mod view;
 mod volumes;
+
+use crd::quantity;
 
 pub use build::jobs::add_scratch;
 pub use config::Config;

@@ -47,6 +47,7 @@ pub(crate) struct ValidCluster {
     /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
     pub(crate) is_scale_in_forced: bool,
     /// The spec, with `image` always set. While an upgrade is held, that is the present image.
+    /// `restore` includes what it inherits from `backup`.
     pub(crate) spec: KvClusterSpec,
 }
 
@@ -148,6 +149,7 @@ pub(crate) fn validate(
 ) -> Result<ValidCluster, String> {
     let name = cluster.name_any();
     let mut spec = cluster.spec.clone();
+    spec.inherit_restore_storage();
     check_name(&name)?;
     check_ranges(&spec)?;
     check_secret(&spec, Names(&name))?;

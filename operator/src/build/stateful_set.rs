@@ -80,6 +80,7 @@ fn container(cluster: &ValidCluster) -> Value {
     ];
     let mut arguments = pod::arguments(cluster, "node", options, limits);
     arguments.extend(cluster.spec.eviction.iter().flat_map(eviction_arguments));
+    arguments.extend((node.leases == Some(false)).then(|| "--no-leases".to_owned()));
     json!({
         "name": "node",
         "args": arguments,

@@ -1,31 +1,14 @@
 //! Pure. Accessors for the KvCluster resource, used by the operator, storage pods and routers.
 
 use handoff::Incarnation;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps,
-};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::{CustomResourceExt, ResourceExt};
+use kube::ResourceExt;
 
 use crate::names::Names;
-use crate::{ACCEPT_DATA_LOSS, ConditionType, KvCluster, KvClusterStatus};
-
-/// Returns the CustomResourceDefinition of KvCluster.
-#[must_use]
-pub fn definition() -> CustomResourceDefinition {
-    let mut definition = KvCluster::crd();
-    // A rule can report its error at a field only if the schema declares that field.
-    let of_type = |kind: &str| JSONSchemaProps { type_: Some(kind.into()), ..Default::default() };
-    let name = [("name".to_owned(), of_type("string"))];
-    let metadata = JSONSchemaProps { properties: Some(name.into()), ..of_type("object") };
-    for version in &mut definition.spec.versions {
-        let schema = version.schema.as_mut().and_then(|it| it.open_api_v3_schema.as_mut());
-        if let Some(properties) = schema.and_then(|it| it.properties.as_mut()) {
-            properties.insert("metadata".to_owned(), metadata.clone());
-        }
-    }
-    definition
-}
+use crate::{
+    ACCEPT_DATA_LOSS, ConditionType, JobSettings, KvCluster, KvClusterSpec, KvClusterStatus,
+    Restore,
+};
 
 /// A lost volume for which the user has accepted data loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +28,29 @@ pub struct AcceptedLoss {
 pub struct InvalidDataLossAnnotation {
     /// The invalid entry.
     pub part: String,
+}
+
+impl KvClusterSpec {
+    /// Gives a `restore` without a location the storage of `backup`. It also gets the labels and
+    /// annotations that it does not set, because workload identity can depend on them.
+    pub fn inherit_restore_storage(&mut self) {
+        let restore = self.restore.as_mut().filter(|restore| restore.job.location.is_empty());
+        let Some((Restore { job, .. }, backup)) = restore.zip(self.backup.as_ref()) else { return };
+        let mut source = backup.job.clone();
+        source.labels.append(&mut job.labels);
+        source.annotations.append(&mut job.annotations);
+        *job = JobSettings {
+            location: source.location,
+            credentials_secret: source.credentials_secret,
+            service_account_name: source.service_account_name,
+            encryption_key_secret: source.encryption_key_secret,
+            ca_secret: source.ca_secret,
+            volume_claim: source.volume_claim,
+            labels: source.labels,
+            annotations: source.annotations,
+            ..job.clone()
+        };
+    }
 }
 
 impl KvClusterStatus {

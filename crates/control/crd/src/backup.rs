@@ -14,6 +14,7 @@ use crate::{rules, schemas};
 /// Scheduled and continuous backups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = rules::BACKUP_NEEDS_LOCATION)]
 pub struct Backup {
     /// When to back up, in cron format, such as `0 3 * * *`. It may be omitted if `continuous` is
     /// set. Ordinary backups then run only on request.
@@ -25,6 +26,7 @@ pub struct Backup {
     /// The time zone of the schedule, such as `Europe/Berlin`.
     #[serde(default = "defaults::time_zone")]
     #[schemars(length(max = 64))]
+    #[x_kube(validation = rules::TIME_ZONE)]
     pub time_zone: String,
     /// Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
     #[serde(default)]
@@ -124,7 +126,9 @@ pub struct RestoredDatabase {
 #[serde(rename_all = "camelCase")]
 pub struct JobSettings {
     /// Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
-    /// `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+    /// `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`. `restore` may
+    /// omit it to use the storage of `backup`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 1024))]
     #[x_kube(validation = rules::LOCATION)]
     pub location: String,
@@ -163,7 +167,7 @@ pub struct JobSettings {
     /// Resource requests and limits for the container. By default, it requests 100m of CPU and
     /// 256Mi of memory, and is limited to 512Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "schemas::job_resources")]
+    #[schemars(schema_with = "schemas::resources")]
     pub resources: Option<ResourceRequirements>,
     /// Labels that a node must have to run the Job's pods. If set, it replaces the node selector
     /// and the node affinity of the routers, which apply otherwise.

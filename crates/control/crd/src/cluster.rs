@@ -16,7 +16,7 @@ use crate::network::NetworkPolicySettings;
 use crate::pods::{RouterSettings, StoragePodSettings};
 use crate::status::KvClusterStatus;
 use crate::tls::Tls;
-use crate::{rules, schemas};
+use crate::{rules, schemas, sizes};
 
 /// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -39,7 +39,12 @@ use crate::{rules, schemas};
     validation = rules::at(".metadata.name", rules::RESERVED_NAME_SUFFIX),
     validation = rules::at(".spec.auth.existingSecret", rules::RESERVED_SECRET_NAME),
     validation = rules::at(".spec", rules::RESERVED_TLS_SECRET_NAMES),
+    validation = rules::at(".spec.allowAnonymous", rules::ANONYMOUS_WITH_AUTH),
     validation = rules::at(".spec.auth", rules::AUTH_REMOVED),
+    validation = rules::rollback::login_is_stated(),
+    validation = rules::rollback::pinned_spec_is_readable(),
+    validation = rules::rollback::spec_stays_readable(),
+    validation = rules::at(".spec.tls", rules::EXPOSED_NEEDS_TLS).optional_old_self(true),
     validation = rules::at(".spec.tls", rules::TLS_ADDED),
     validation = rules::at(".spec.tls", rules::TLS_REMOVED),
     validation = rules::at(".spec.tls.clients.clientCaSecret", rules::CLIENT_CA_REMOVED),
@@ -47,7 +52,7 @@ use crate::{rules, schemas};
     validation = rules::at(".spec.rebalance.auto", rules::BALANCING_NEEDS_PLACEMENT),
     validation = rules::at(".spec.replicas", rules::REPLICATION_NEEDS_PODS),
     validation = rules::at(".spec.storage.size", rules::REPLICATION_NEEDS_SPACE),
-    validation = rules::at(".spec.replicas", rules::KEPT_REPLICATION_NEEDS_PODS),
+    validation = rules::at(".spec.restore.location", rules::RESTORE_NEEDS_LOCATION),
     printcolumn(name = "Servers", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready"),
     printcolumn(name = "Copies", type_ = "string", json_path = ".status.copies"),
@@ -106,8 +111,8 @@ pub struct KvClusterSpec {
     #[x_kube(validation = rules::REPLICATION_FACTOR)]
     pub copies: Option<i32>,
     /// How long a storage pod may be unreachable before its replicas are rebuilt on other pods. The
-    /// status also announces the deletion of a PVC this long in advance. Applies only if `copies`
-    /// is 3.
+    /// status also announces the deletion of a PVC this long in advance. Applies only to a
+    /// replicated cluster.
     #[serde(default = "defaults::replace_after_seconds")]
     #[schemars(range(min = 10))]
     pub replace_after_seconds: i32,
@@ -142,10 +147,11 @@ pub struct KvClusterSpec {
     /// Whether writes are acknowledged after their fsync (Always) or before it (EverySec).
     #[serde(default)]
     pub durability: Durability,
-    /// Maximum size of a value, in bytes (an integer, not a quantity). If unset, it is between 16
-    /// and 64 MiB, as the memory of the pods allows. A change restarts all pods.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1 << 20, max = 255 << 20))]
+    /// Maximum size of a value, such as `32Mi`. If unset, it is between 16 and 64 MiB,
+    /// as the memory of the pods allows. A change restarts all pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "sizes::read_optional")]
+    #[schemars(schema_with = "sizes::optional::<{ 1 << 20 }, { 255 << 20 }>")]
     pub max_value_bytes: Option<i64>,
     /// The data volume of each storage pod.
     #[serde(default)]
@@ -209,10 +215,12 @@ pub struct KvClusterSpec {
     #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
     pub backup: Option<Backup>,
     /// Fills a new cluster from a backup before it serves clients. It is ignored if the cluster
-    /// already exists or adopts retained volumes, so it can stay in the manifest.
+    /// already exists or adopts retained volumes, so it can stay in the manifest. Without a
+    /// `location`, it uses the storage, credentials and key of `backup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::DIRECTORY_NEEDS_CLAIM)]
     #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
+    #[x_kube(validation = rules::STORAGE_NEEDS_LOCATION)]
     #[x_kube(validation = rules::RESTORE_ID_OR_TIME)]
     pub restore: Option<Restore>,
     /// Suspends reconciliation. Storage pods and routers keep running unchanged.
@@ -271,8 +279,8 @@ pub struct Storage {
     #[schemars(length(max = 32))]
     #[x_kube(validation = rules::MAX_SIZE_IS_A_QUANTITY)]
     pub max_size: Option<String>,
-    /// Name of the StorageClass. If unset, the default class is used. It can be changed only if
-    /// `copies` is 3, and the operator then replaces the volumes one at a time. Removing it
+    /// Name of the StorageClass. If unset, the default class is used. It can be changed only in a
+    /// replicated cluster, and the operator then replaces the volumes one at a time. Removing it
     /// replaces none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
@@ -315,7 +323,7 @@ pub struct PvcRetentionPolicy {
     pub when_scaled: PvcRetention,
     /// Applies to all PVCs when the KvCluster is deleted.
     pub when_deleted: PvcRetention,
-    /// Applies if `copies` is 3 and a volume is lost, is unreachable, pins two replicas of a shard
+    /// Applies if a replicated volume is lost, is unreachable, pins two replicas of a shard
     /// to one node, or has an earlier storage class. With Retain, the operator never deletes the
     /// PVC and leaves that to you.
     pub when_replaced: PvcRetention,
@@ -357,8 +365,8 @@ pub struct Auth {
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::OBJECT_NAME)]
     pub users_secret: Option<String>,
-    /// Allows a later update to remove `auth`, which opens the cluster to anyone. Until then, the
-    /// password is still required.
+    /// Allows a later update to remove `auth`, although it names Secrets. Their password and users
+    /// then stop working, and the generated password applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_removal: Option<bool>,
     /// Labels and annotations for the Secrets `<cluster>-user-<name>`, which the operator writes
@@ -390,9 +398,11 @@ pub struct ConnectionSecret {
 #[serde(default, rename_all = "camelCase")]
 pub struct Rebalance {
     /// Limit on the bytes per second that each shard sends in handoffs and snapshot transfers
-    /// combined. If unset, data moves at full speed, with pauses while clients are being served.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1024))]
+    /// combined, such as `50Mi`. If unset, data moves at full speed, with pauses while clients are
+    /// being served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "sizes::read_optional")]
+    #[schemars(schema_with = "sizes::optional::<{ 1 << 10 }, { 1 << 50 }>")]
     pub max_bytes_per_second: Option<i64>,
     /// Maximum number of concurrent handoffs in the cluster.
     #[schemars(range(min = 1, max = 64))]

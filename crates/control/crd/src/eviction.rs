@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::rules;
+use crate::{rules, sizes};
 
 /// Which databases evict keys, and at what size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -16,10 +16,11 @@ pub struct Eviction {
     #[schemars(length(max = 16))]
     #[x_kube(validation = rules::EVICTING_DATABASES_UNIQUE)]
     pub databases: Vec<EvictingDatabase>,
-    /// The size of each shard's data, in all databases, that eviction keeps it below, in bytes (an
-    /// integer, not a quantity). Defaults to about half of the space that the shard can use.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1 << 20, max = 1_i64 << 50))]
+    /// The size of each shard's data, in all databases, that eviction keeps it below, such as
+    /// `10Gi`. Defaults to about half of the space that the shard can use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "sizes::read_optional")]
+    #[schemars(schema_with = "sizes::optional::<{ 1 << 20 }, { 1 << 50 }>")]
     pub max_bytes: Option<i64>,
 }
 

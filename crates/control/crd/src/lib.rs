@@ -5,20 +5,23 @@ mod accessors;
 pub mod api;
 mod backup;
 mod cluster;
+mod definition;
 mod eviction;
 mod exit_report;
 mod limits;
 pub mod names;
 mod network;
 mod pods;
+pub mod quantity;
 mod rules;
 mod schemas;
+mod sizes;
 mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
 
-pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation, definition};
+pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation};
 pub use backup::{
     ArchiveStatus, Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase,
     SucceededJob,
@@ -27,6 +30,7 @@ pub use cluster::{
     Auth, AutoBalance, ConnectionSecret, Durability, ImagePullPolicy, KvCluster, KvClusterSpec,
     Placement, PvcRetention, PvcRetentionPolicy, Rebalance, Storage,
 };
+pub use definition::definition;
 pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
 pub use limits::{DatabaseLimit, Limits, UserLimit};

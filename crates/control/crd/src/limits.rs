@@ -1,10 +1,14 @@
 //! Pure. The part of the spec that keeps one application from crowding out the others.
+#![allow(unreachable_pub, reason = "KubeSchema copies each type into a function")]
 
+use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::sizes;
+
 /// Limits for single applications.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
     /// Maximum number of connections to each router, for each user who is neither an admin nor
@@ -23,6 +27,8 @@ pub struct Limits {
     #[schemars(length(max = 16))]
     #[schemars(extend("x-kubernetes-list-type" = "map"))]
     #[schemars(extend("x-kubernetes-list-map-keys" = ["database"]))]
+    #[x_kube(validation = sizes::databases_in_range(0..8))]
+    #[x_kube(validation = sizes::databases_in_range(8..16))]
     pub databases: Vec<DatabaseLimit>,
 }
 
@@ -46,8 +52,8 @@ pub struct DatabaseLimit {
     /// The number of the database.
     #[schemars(range(min = 0, max = 15))]
     pub database: i32,
-    /// Maximum size of its keys and values in the whole cluster, without replicas, in bytes (an
-    /// integer, not a quantity).
-    #[schemars(range(min = 1 << 20, max = 1_i64 << 50))]
+    /// Maximum size of its keys and values in the whole cluster, without replicas, such as `10Gi`.
+    #[serde(deserialize_with = "sizes::read")]
+    #[schemars(schema_with = "sizes::of_database")]
     pub max_bytes: i64,
 }

@@ -13,17 +13,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::network::ServiceSettings;
-use crate::{rules, schemas};
+use crate::{rules, schemas, sizes};
 
 /// Settings for the storage pods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoragePodSettings {
-    /// Size of each shard's read cache, in bytes (an integer, not a quantity).
-    /// Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
-    /// without a limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1 << 20, max = 1_i64 << 40))]
+    /// Size of each shard's read cache, such as `256Mi`. Defaults to at most a quarter of the
+    /// shard's share of the memory limit, or to 32 MiB without a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "sizes::read_optional")]
+    #[schemars(schema_with = "sizes::optional::<{ 1 << 20 }, { 1 << 40 }>")]
     pub cache_bytes: Option<i64>,
     /// Maximum number of concurrent connections per shard. Defaults to 10000. Each router opens up
     /// to two connections per CPU.
@@ -42,6 +42,10 @@ pub struct StoragePodSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 200, max = 800))]
     pub lease_milliseconds: Option<i64>,
+    /// Whether a leader serves reads under its lease. Defaults to true. Set it to false if a node's
+    /// clock can stop, as in a paused virtual machine. Every command then waits for a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leases: Option<bool>,
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub pod: PodSettings,
@@ -68,10 +72,11 @@ pub struct RouterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_clients: Option<i64>,
-    /// Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
-    /// quantity). Defaults to half of the router's memory limit, up to 1 GiB.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
+    /// Memory limit per router for pending commands and unread replies, such as `512Mi`.
+    /// Defaults to half of the router's memory limit, up to 1 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "sizes::read_optional")]
+    #[schemars(schema_with = "sizes::optional::<{ 32 << 20 }, { 1 << 40 }>")]
     pub max_clients_bytes: Option<i64>,
     /// Who gets answers to CLUSTER and SENTINEL. With auto, the default, clients that only detect
     /// the mode do not. With cluster, every client sees a cluster, and with "off", which needs its

@@ -3,6 +3,8 @@
 //! A malformed value fails only the rule that checks its format. The other rules on that value
 //! accept it, so each mistake produces one message.
 
+pub(crate) mod rollback;
+
 /// A CEL expression and its error message. A rule that uses `oldSelf` runs only on updates.
 pub(crate) type Rule = (&'static str, &'static str);
 
@@ -45,11 +47,26 @@ pub(crate) const RESERVED_TLS_SECRET_NAMES: Rule = (
      <name>-ca and <name>-ca-keys itself: give your Secret another name",
 );
 
+pub(crate) const ANONYMOUS_WITH_AUTH: Rule = (
+    "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous",
+    "allowAnonymous lets anyone in, and auth requires a login: remove one of them",
+);
+/// Without `auth`, the generated password applies, so only a user's own Secrets are at stake.
 pub(crate) const AUTH_REMOVED: Rule = (
     "!has(oldSelf.spec.auth) || has(self.spec.auth) || \
+     !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || \
+     (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || \
      (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)",
-    "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), \
-     or first set auth.allowRemoval to true",
+    "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the \
+     auth values), or first set auth.allowRemoval to true",
+);
+/// Also runs on creation. A cluster that is already exposed in this way can still be updated.
+pub(crate) const EXPOSED_NEEDS_TLS: Rule = (
+    "has(self.spec.tls) || self.spec.router.service.type == 'ClusterIP' || \
+     oldSelf.hasValue() && !has(oldSelf.value().spec.tls) && \
+     oldSelf.value().spec.router.service.type == self.spec.router.service.type",
+    "a NodePort or LoadBalancer Service would carry passwords and data outside Kubernetes \
+     unencrypted: set tls: {}, or set tls.clients.allowPlaintext to true to accept that",
 );
 pub(crate) const TLS_ADDED: Rule = (
     "has(oldSelf.spec.tls) || !has(self.spec.tls) || has(self.spec.tls.clients.allowPlaintext)",
@@ -117,14 +134,6 @@ pub(crate) const REPLICATION_NEEDS_PODS: Rule = (
     "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set \
      copies to 1",
 );
-/// Applies only when `replicas` changes, so it never rejects a status update.
-pub(crate) const KEPT_REPLICATION_NEEDS_PODS: Rule = (
-    "has(self.spec.copies) || self.spec.replicas >= 3 || \
-     self.spec.replicas == oldSelf.spec.replicas || \
-     !has(self.status) || !has(self.status.copies) || !self.status.copies.endsWith('/3')",
-    "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 \
-     or more, or set copies to 1",
-);
 pub(crate) const REPLICATION_NEEDS_SPACE: Rule = (
     "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || \
      quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0",
@@ -181,7 +190,7 @@ pub(crate) const CLASS_IS_A_NAME: Rule = (
 pub(crate) const CLASS_NEEDS_REPLICATION: Rule = (
     "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && \
      (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || \
-     (has(self.spec.copies) ? self.spec.copies == 3 : \
+     (has(self.spec.copies) ? self.spec.copies == 3 : self.spec.replicas >= 3 && \
      has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))",
     "storage.class cannot be changed, added or removed without replication, because each volume \
      is rebuilt from other replicas: set copies to 3, or keep the old value",
@@ -245,9 +254,8 @@ pub(crate) const ADDRESS_RANGES: Rule = (
 );
 
 pub(crate) const RESERVED_KEYS: Rule = (
-    "self.all(key, !key.startsWith('ringkv.dev/') && !key.startsWith('kubernetes.io/') && \
-     !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance', \
-     'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))",
+    "self.all(key, !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|\
+     app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))",
     "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and \
      managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such \
      as example.com/",
@@ -366,18 +374,36 @@ pub(crate) const SCHEDULE_IN_RANGE: Rule = (
     "backup.schedule has a value out of range: its fields are minute (0-59), hour (0-23), day \
      (1-31), month (1-12) and weekday (0-6, from Sunday)",
 );
+/// An unknown zone makes `getHours` fail, and the API server then shows the message too. A CronJob
+/// accepts neither an offset nor `Local`.
+pub(crate) const TIME_ZONE: Rule = (
+    "self.matches('^[A-Z]') && self != 'Local' && timestamp(0).getHours(self) >= 0",
+    "backup.timeZone must be a name from the IANA time zone database, such as Europe/Berlin",
+);
+pub(crate) const BACKUP_NEEDS_LOCATION: Rule =
+    ("has(self.location)", "backup needs a location, such as s3://bucket/prefix");
+pub(crate) const RESTORE_NEEDS_LOCATION: Rule = (
+    "!has(self.spec.restore) || has(self.spec.restore.location) || has(self.spec.backup)",
+    "restore has no location, and there is no backup to take it from: set one of them",
+);
+pub(crate) const STORAGE_NEEDS_LOCATION: Rule = (
+    "has(self.location) || !(has(self.credentialsSecret) || has(self.serviceAccountName) || \
+     has(self.encryptionKeySecret) || has(self.caSecret) || has(self.volumeClaim))",
+    "without a location, restore uses the Secrets, serviceAccountName and volumeClaim of backup: \
+     remove its own, or set restore.location",
+);
 pub(crate) const LOCATION: Rule = (
     "self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')",
     "location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a \
      directory on volumeClaim, such as /demo; an endpoint belongs in credentialsSecret",
 );
 pub(crate) const DIRECTORY_NEEDS_CLAIM: Rule = (
-    "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : \
-     !self.location.startsWith('/')",
+    "!has(self.location) || (has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : \
+     !self.location.startsWith('/'))",
     "volumeClaim must be set if location is a directory, and only then",
 );
 pub(crate) const BUCKET_NEEDS_CREDENTIALS: Rule = (
-    "has(self.credentialsSecret) || has(self.serviceAccountName) || \
+    "!has(self.location) || has(self.credentialsSecret) || has(self.serviceAccountName) || \
      !self.location.matches('^(s3|gs|az)://')",
     "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload \
      identity",

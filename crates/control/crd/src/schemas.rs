@@ -38,7 +38,7 @@ const MAX_NAME_LENGTH: u32 = 253;
 const MAX_LABEL_KEY_LENGTH: u32 = 317;
 /// Limit on enum-like strings such as `DoNotSchedule`.
 const MAX_WORD_LENGTH: u32 = 63;
-const MAX_QUANTITY_LENGTH: u32 = 32;
+pub(crate) const MAX_QUANTITY_LENGTH: u32 = 32;
 const MAX_LABEL_VALUE_LENGTH: u32 = 63;
 
 pub(crate) fn labels(_: &mut SchemaGenerator) -> Schema {
@@ -59,16 +59,7 @@ pub(crate) fn annotations(_: &mut SchemaGenerator) -> Schema {
 
 /// Requests and limits. Omits `claims`, because ringkv uses no devices.
 pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
-    resources_with(&[rules::RESOURCES_ARE_QUANTITIES, rules::MEMORY_AT_LEAST])
-}
-
-/// Has only one rule, because those on quantities take much of the cost budget of Kubernetes 1.33.
-/// The API server validates the rest when the operator applies the Job.
-pub(crate) fn job_resources(_: &mut SchemaGenerator) -> Schema {
-    resources_with(&[rules::RESOURCES_ARE_QUANTITIES])
-}
-
-fn resources_with(rules: &[Rule]) -> Schema {
+    let rules = [rules::RESOURCES_ARE_QUANTITIES, rules::MEMORY_AT_LEAST];
     let side = |description: &str| {
         json_schema!({
             "description": description,
@@ -78,7 +69,7 @@ fn resources_with(rules: &[Rule]) -> Schema {
                 "x-kubernetes-int-or-string": true,
                 "maxLength": MAX_QUANTITY_LENGTH,
             },
-            "x-kubernetes-validations": Value::from_iter(rules.iter().copied().map(json)),
+            "x-kubernetes-validations": rules.map(json),
         })
     };
     json_schema!({

@@ -6,3 +6,4 @@ mod constraints;
 mod manifests;
 mod rules;
 mod types;
+mod updates;

@@ -1,5 +1,7 @@
 //! Pure. Tests for object names and the KvCluster accessors.
 
+use serde_json::{Value, json};
+
 use crate::names::{Component, Names};
 use crate::{AcceptedLoss, ConditionType, KvCluster, KvClusterSpec, KvClusterStatus};
 
@@ -40,4 +42,33 @@ fn data_loss_annotation_is_parsed() {
         assert_eq!(error.part, wrong);
         assert!(error.to_string().contains("<pod>/<incarnation>"), "{error}");
     }
+}
+
+#[test]
+fn only_a_restore_without_a_location_inherits_the_storage_of_the_backup() {
+    let storage = json!({
+        "location": "/demo",
+        "credentialsSecret": "s3",
+        "serviceAccountName": "backups",
+        "encryptionKeySecret": "key",
+        "caSecret": "ca",
+        "volumeClaim": "volume",
+        "labels": { "identity": "yes", "job": "backup" },
+        "annotations": { "role": "backups" },
+    });
+    let mut backup = storage.clone();
+    backup["deadlineSeconds"] = json!(60);
+    let spec = |restore: &Value| -> KvClusterSpec {
+        serde_json::from_value(json!({ "backup": backup, "restore": restore })).expect("a spec")
+    };
+    let inherited = |restore: &Value| {
+        let mut spec = spec(restore);
+        spec.inherit_restore_storage();
+        spec
+    };
+    let mut expected = storage;
+    expected["labels"]["job"] = json!("restore");
+    assert_eq!(inherited(&json!({ "labels": { "job": "restore" } })), spec(&expected));
+    let elsewhere = json!({ "location": "s3://other", "credentialsSecret": "other" });
+    assert_eq!(inherited(&elsewhere), spec(&elsewhere));
 }

@@ -17,9 +17,19 @@ pub(super) struct Manifest {
     pub(super) documents: Vec<Value>,
 }
 
+/// The stored schema, with other expressions for what kube's CEL engine lacks: it has neither
+/// time zones nor `type`, and binds an optional `oldSelf` to the object or to null.
 pub(super) fn schema() -> Value {
     let definition = serde_json::to_value(crate::definition()).expect("JSON");
-    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
+    let text = definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+        .to_string()
+        .replace("timestamp(0).getHours(self) >= 0", "true")
+        .replace("type(", "[")
+        .replace(") == int", "].all(v, string(v) != v)")
+        .replace(") == string", "].all(v, string(v) == v)")
+        .replace("oldSelf.hasValue()", "oldSelf != null")
+        .replace("oldSelf.value()", "oldSelf");
+    serde_json::from_str(&text).expect("JSON")
 }
 
 /// Recursively collects the path and value of every field called `name`.

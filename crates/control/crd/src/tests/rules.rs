@@ -8,7 +8,7 @@ use super::manifests::{Manifest, find, manifests, schema};
 
 /// Returns the validation errors of each document. Like the API server, it skips the CEL rules if
 /// the document already violates the schema.
-fn rejections(schema: &Value, manifest: &Manifest) -> Vec<Vec<String>> {
+pub(super) fn rejections(schema: &Value, manifest: &Manifest) -> Vec<Vec<String>> {
     let mut previous = None;
     let rejections = manifest.documents.iter().map(|document| {
         let mut rejections = constraints::violations(schema, document);
@@ -47,13 +47,15 @@ fn bad_manifests_fail_with_exactly_the_expected_error() {
 #[test]
 fn every_rule_has_a_bad_manifest() {
     let bad = manifests("bad");
+    let expected = bad.iter().map(|manifest| manifest.expected.as_str());
+    let expected = Vec::from_iter(expected.chain([super::updates::UNREADABLE]));
     let mut rules = Vec::new();
     find(&schema(), "x-kubernetes-validations", "", &mut rules);
     let rules: Vec<&Value> = rules.iter().filter_map(|(_, all)| all.as_array()).flatten().collect();
     assert!(rules.len() > 30, "{}", rules.len());
     for rule in rules {
         let message = rule["message"].as_str().expect("a message");
-        assert!(bad.iter().any(|manifest| message.contains(&manifest.expected)), "{message}");
+        assert!(expected.iter().any(|part| message.contains(part)), "{message}");
         assert!(!message.contains('\n'), "the API server rejects line breaks: {message}");
     }
 }

@@ -1,11 +1,11 @@
 //! Shell. Checks that the Rust types and the schema agree.
 
-use kube::core::cel::{apply_defaults, validate_cel};
+use kube::core::cel::{Validator, apply_defaults};
 use serde_json::{Value, json};
 
 use super::constraints;
 use super::manifests::{find, manifests, schema};
-use crate::KvCluster;
+use crate::{KvCluster, KvClusterSpec};
 
 #[test]
 fn valid_manifests_round_trip() {
@@ -16,7 +16,7 @@ fn valid_manifests_round_trip() {
             let written = serde_json::to_value(&cluster).expect("JSON");
             let violations = constraints::violations(&schema, &written);
             assert!(violations.is_empty(), "{}: {violations:?}", manifest.file);
-            validate_cel(&cluster).expect("accepted");
+            Validator::new().validate(&schema, &written, None).expect("accepted");
             let again: KvCluster =
                 serde_json::from_value(apply_defaults(&schema, &written)).expect("readable");
             assert_eq!(again, cluster, "{}", manifest.file);
@@ -46,10 +46,60 @@ fn only_the_ring_preserves_unknown_fields() {
     assert_eq!(paths, ["/properties/status/properties/ring"]);
 }
 
+/// kubectl writes the annotation with Go's encoder, which escapes the characters of HTML and
+/// writes whole numbers without a fraction.
 #[test]
-fn crd_fits_in_the_last_applied_annotation() {
-    let bytes = serde_json::to_vec(&crate::definition()).expect("JSON").len();
-    assert!(bytes < 256 << 10, "{bytes}");
+fn crd_leaves_a_tenth_of_the_last_applied_annotation_free() {
+    const MAX_ANNOTATION_BYTES: usize = 256 << 10;
+    let mut text = serde_json::to_string(&crate::definition()).expect("JSON");
+    for (from, to) in
+        [("&", r"\u0026"), ("<", r"\u003c"), (">", r"\u003e"), (".0,", ","), (".0}", "}")]
+    {
+        text = text.replace(from, to);
+    }
+    let n_bytes = "kubectl.kubernetes.io/last-applied-configuration".len() + text.len();
+    assert!(n_bytes <= MAX_ANNOTATION_BYTES / 10 * 9, "{n_bytes}");
+}
+
+#[test]
+fn both_versions_are_served_and_differ_only_in_descriptions() {
+    fn without_descriptions(value: &Value) -> Value {
+        let Some(fields) = value.as_object() else { return value.clone() };
+        let kept = fields.iter().filter(|(name, it)| *name != "description" || !it.is_string());
+        kept.map(|(name, it)| (name.clone(), without_descriptions(it))).collect()
+    }
+    let spec = json!(crate::definition().spec);
+    let (stored, mut preferred) = (&spec["versions"][0], spec["versions"][1].clone());
+    let roles = [stored, &preferred].map(|it| json!([it["name"], it["served"], it["storage"]]));
+    assert_eq!(roles, [json!(["v1alpha1", true, true]), json!(["v1", true, false])]);
+    assert!(preferred["schema"]["openAPIV3Schema"]["description"].is_string());
+    (preferred["name"], preferred["storage"]) = (json!("v1alpha1"), json!(true));
+    assert_eq!(without_descriptions(&preferred["schema"]), stored["schema"]);
+    preferred["schema"] = stored["schema"].clone();
+    assert_eq!(preferred, *stored);
+}
+
+#[test]
+fn a_size_is_read_from_an_integer_or_a_quantity() {
+    let read = |size: Value| {
+        let spec = json!({
+            "maxValueBytes": size,
+            "node": { "cacheBytes": size },
+            "router": { "maxClientsBytes": size },
+            "eviction": { "maxBytes": size },
+            "limits": { "databases": [{ "database": 1, "maxBytes": size }] },
+            "rebalance": { "maxBytesPerSecond": size },
+        });
+        serde_json::from_value::<KvClusterSpec>(spec).ok()
+    };
+    let expected = read(json!(96 << 20));
+    assert_eq!(expected.as_ref().and_then(|spec| spec.node.cache_bytes), Some(96 << 20));
+    for same in ["96Mi", "0.09375Gi", "100663296"] {
+        assert_eq!(read(json!(same)), expected, "{same}");
+    }
+    for wrong in [json!("96MB"), json!(""), json!("8Ei"), json!(1.5), json!(true)] {
+        assert_eq!(read(wrong.clone()), None, "{wrong}");
+    }
 }
 
 #[test]

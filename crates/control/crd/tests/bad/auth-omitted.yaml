@@ -1,12 +1,13 @@
-# removing auth would let anyone
-apiVersion: ringkv.dev/v1alpha1
+# removing auth would lock out
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: demo
 spec:
-  auth: {}
+  auth:
+    existingSecret: mine
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: demo

@@ -1,13 +1,14 @@
-# removing auth would let anyone
-apiVersion: ringkv.dev/v1alpha1
+# removing auth would lock out
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: demo
 spec:
   auth:
+    usersSecret: mine
     allowRemoval: false
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: demo

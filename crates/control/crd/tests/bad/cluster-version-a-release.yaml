@@ -4,4 +4,5 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  auth: {}
   clusterVersion: 0.3.0

@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  tls: {}
   router:
     service:
       type: NodePort

@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  tls: {}
   networkPolicy:
     enabled: false
 ---
@@ -12,6 +13,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  tls: {}
   networkPolicy:
     clients:
       - podSelector: {}

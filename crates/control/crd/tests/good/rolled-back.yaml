@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  auth: {}
   clusterVersion: "0.6"
   storage:
     size: 4Gi
@@ -13,6 +14,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  auth: {}
   clusterVersion: "0.3"
   storage:
     size: 2Gi

@@ -1,12 +1,14 @@
 //! Pure. Parses and formats Kubernetes resource quantities, such as `10Gi`.
 
 /// Parses a quantity into bytes, rounding up. Returns `None` if it is invalid.
-pub(crate) fn bytes(quantity: &str) -> Option<u128> {
+#[must_use]
+pub fn bytes(quantity: &str) -> Option<u128> {
     Some(millis(quantity)?.div_ceil(1_000))
 }
 
 /// Formats bytes as a quantity, in the largest binary unit that divides them.
-pub(crate) fn from_bytes(n_bytes: u128) -> String {
+#[must_use]
+pub fn from_bytes(n_bytes: u128) -> String {
     let mut units = [(40, "Ti"), (30, "Gi"), (20, "Mi")].into_iter();
     let (shift, suffix) =
         units.find(|(shift, _)| n_bytes.trailing_zeros() >= *shift).unwrap_or((0, ""));
@@ -14,7 +16,8 @@ pub(crate) fn from_bytes(n_bytes: u128) -> String {
 }
 
 /// Parses a quantity into thousandths, the unit of CPU requests. Returns `None` if it is invalid.
-pub(crate) fn millis(quantity: &str) -> Option<u128> {
+#[must_use]
+pub fn millis(quantity: &str) -> Option<u128> {
     let digits = quantity.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(quantity.len());
     let (number, suffix) = quantity.split_at(digits);
     let factor: u128 = match suffix {
