@@ -25,10 +25,7 @@ spec:
     keepDays: 30
     keepLast: 7
   # If the cluster is ever lost, applying this manifest again brings its data back. The first time,
-  # there is no backup yet, and the cluster starts empty.
+  # there is no backup yet, and the cluster starts empty. The storage is that of `backup`.
   restore:
-    location: s3://my-backups/orders
-    credentialsSecret: s3
-    encryptionKeySecret: backup-key
     at: latest
     ifExists: true

@@ -35,7 +35,7 @@ spec:
   pvcRetentionPolicy:
     # A shard's data has moved to the other shards by the time it leaves the ring.
     whenScaled: Delete
-    # If the cluster is deleted by mistake, recreating it brings back its data.
+    # If the cluster is deleted by mistake, recreating it brings back its data, password and CA.
     whenDeleted: Retain
   tls:
     clients:
@@ -55,18 +55,15 @@ spec:
     keepDays: 30
     keepLast: 7
   # If the cluster is ever lost, applying this manifest again brings its data back. The first time,
-  # there is no backup yet, and the cluster starts empty.
+  # there is no backup yet, and the cluster starts empty. The storage is that of `backup`.
   restore:
-    location: s3://my-backups/orders
-    credentialsSecret: s3
-    encryptionKeySecret: backup-key
     at: latest
     ifExists: true
     # Unless the nodes' own disks have room to rebuild a restore point:
     # scratchSize: 250Gi
   rebalance:
     # Leaves disk and network bandwidth for clients during a rebalance.
-    maxBytesPerSecond: 52428800
+    maxBytesPerSecond: 50Mi
   node:
     priorityClassName: ringkv
     resources:

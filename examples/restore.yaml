@@ -15,9 +15,7 @@ spec:
   # This applies only to a new cluster, so leave it in the manifest. If the cluster is ever lost
   # again, it then comes back with its data instead of empty.
   restore:
-    location: s3://my-backups/orders
-    credentialsSecret: s3
-    encryptionKeySecret: backup-key
+    # The storage is that of `backup`. To read another, set `location` and its Secrets here.
     # Or a time, such as "2026-03-14T14:02:55Z". Without `at`, the last nightly backup is restored.
     at: latest
   # Backups start once the restore has finished. They can go to the same location if the cluster

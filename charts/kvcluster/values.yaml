@@ -11,8 +11,8 @@ annotations: {}
 # exclusively through Helm.
 replicas: null
 
-# Replication factor: 1, or 3 to survive the loss of a node or volume. If null, a new cluster gets 1
-# and an existing cluster keeps its current factor.
+# Replication factor: 1, or 3 to survive the loss of a node or volume. If null, it is 3 with at least
+# three storage pods and volumes of 1Gi, and otherwise 1.
 copies: null
 # How long a storage pod may be unreachable before its replicas are rebuilt on other pods. Applies
 # only with 3 replicas per shard. Defaults to 600.
@@ -67,7 +67,7 @@ eviction:
   # The databases that evict keys, such as [{database: 1, policy: allkeys-lru}]. The policies are
   # those of Redis. All other databases keep their keys.
   databases: []
-  # Size of each shard's data that eviction keeps it below, in bytes. With null, about half of the
+  # Size of each shard's data that eviction keeps it below, such as 10Gi. With null, about half of the
   # space that the shard can use.
   maxBytes: null
 
@@ -78,20 +78,20 @@ limits:
   # The users who have a limit of their own, such as [{user: shop, maxClients: 500}].
   users: []
   # The databases whose size in the whole cluster is limited, such as
-  # [{database: 1, maxBytes: 10737418240}].
+  # [{database: 1, maxBytes: 10Gi}].
   databases: []
 
 # Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null
 
-# Maximum size of a value, in bytes. With null, it is between 16 and 64 MiB, as memory allows.
+# Maximum size of a value, such as 32Mi. With null, it is between 16 and 64 MiB, as memory allows.
 maxValueBytes: null
 
 networkPolicy:
   # With false, the operator creates no NetworkPolicies, and your own must protect the storage pods.
   enabled: null
   # Who may connect to the routers, such as [{podSelector: {matchLabels: {app: shop}}}]. With null,
-  # anyone may. An empty list leaves that to your own policies.
+  # the namespace's own policies decide. An empty list admits only those that they admit.
   clients: null
   # Who may scrape the pods. With null, anyone may scrape the storage pods, and `clients` the routers.
   monitoring: null
@@ -126,7 +126,7 @@ imagePullSecrets: []
 
 # Settings for the storage pods.
 node:
-  # Size of the read cache, in bytes. Defaults to at most a quarter of the shard's share
+  # Size of the read cache, such as 256Mi. Defaults to at most a quarter of the shard's share
   # of the memory limit, or to 32 MiB without a limit.
   cacheBytes: null
   # Maximum number of concurrent connections, mostly from routers. Defaults to 10000.
@@ -135,6 +135,8 @@ node:
   maxScriptMilliseconds: null
   # A leader that is silent for 1.25 times this lease is replaced. 200 to 800; defaults to 400.
   leaseMilliseconds: null
+  # With false, every command waits for a quorum, which is safe even if a node's clock can stop.
+  leases: null
   resources: {}
   affinity: {}
   # If null, pods are spread across nodes and zones when possible.
@@ -180,7 +182,7 @@ router:
   threads: null
   # Maximum number of concurrent Redis clients per router. Defaults to 10000.
   maxClients: null
-  # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
+  # Memory limit per router for pending commands and unread replies, such as 1Gi. Defaults to half of
   # the router's memory limit, up to 1 GiB.
   maxClientsBytes: null
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
@@ -194,7 +196,7 @@ router:
     # With false, the HTTP port moves to the ClusterIP Service <name>-router.
     publishHttp: null
     trafficDistribution: ""
-    # For the types NodePort and LoadBalancer.
+    # For the types NodePort and LoadBalancer, which need `tls`.
     nodePort: null
     httpNodePort: null
     externalTrafficPolicy: null
@@ -219,16 +221,16 @@ router:
   volumeMounts: []
 
 auth:
-  # Requires clients to authenticate with a password.
-  enabled: false
+  # Clients need a password unless this is false, which lets anyone in. A cluster below version 0.6
+  # must say true or false, because release 0.5.0 reads null as false.
+  enabled: null
   # Name of a Secret with the key `password`. If empty, the operator generates <name>-auth.
-  # Requires `enabled`.
   existingSecret: ""
   # Name of a Secret with the key `users`, which has a line `NAME ROLE PASSWORD [PASSWORD]` for each
   # user. The roles are read, write and admin. The first two can be confined to databases, as in
-  # `write:1,2`. Requires `enabled`.
+  # `write:1,2`.
   usersSecret: ""
-  # An upgrade that turns `enabled` off, or omits it, fails unless an earlier one set this to true.
+  # An upgrade that omits the auth values fails if they name a Secret, unless they set this to true.
   allowRemoval: false
   # Labels and annotations for the Secret <name>-user-<user> that each user gets, such as
   # [{user: shop, annotations: {example.com/copy-to: shop}}].
@@ -311,6 +313,7 @@ backup:
 # Fills a new cluster from a backup. It is ignored if the cluster or its volumes already exist. The
 # values without a comment mean the same as under backup.
 restore:
+  # If empty, the location, Secrets, serviceAccountName and volumeClaim are those of backup.
   location: ""
   # The ID of the backup. Defaults to latest.
   id: ""

@@ -2,7 +2,7 @@
 replicas: 4
 autoscaling:
   enabled: true
-  minReplicas: 2
+  minReplicas: 3
   maxReplicas: 6
 node:
   resources:

@@ -49,6 +49,7 @@ node:
   cacheBytes: 268435456
   maxScriptMilliseconds: 10000
   leaseMilliseconds: 600
+  leases: false
   maxClients: 2000
   resources:
     requests:

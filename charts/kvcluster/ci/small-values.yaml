@@ -4,5 +4,7 @@ storage:
   size: 256Mi
 pvcRetentionPolicy:
   whenDeleted: Delete
+auth:
+  enabled: false
 router:
   replicas: 1

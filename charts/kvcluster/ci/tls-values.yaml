@@ -6,6 +6,4 @@ pvcRetentionPolicy:
   whenDeleted: Delete
 router:
   replicas: 1
-auth:
-  enabled: true
 tls: {}

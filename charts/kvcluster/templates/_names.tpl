@@ -7,9 +7,14 @@
 {{- include "kvcluster.name" . }}{{ if eq (toString .Values.router.service.publishHttp) "false" }}-router{{ end -}}
 {{- end -}}
 
+{{/* "true" if clients need no password, and otherwise empty. */}}
+{{- define "kvcluster.isAnonymous" -}}
+{{- if or .Values.allowAnonymous (eq (toString .Values.auth.enabled) "false") }}true{{ end -}}
+{{- end -}}
+
 {{- define "kvcluster.labels" -}}
 app.kubernetes.io/name: kvcluster
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/part-of: ringkv
 app.kubernetes.io/managed-by: {{ .Release.Service }}
@@ -26,7 +31,7 @@ securityContext removes the fixed user and group, and an empty list of clients a
 {{- range $key, $value := . -}}
 {{- $mayBeEmpty := has $key (list "topologySpreadConstraints" "securityContext" "enabled" "clients"
   "monitoring" "publishHttp" "allocateLoadBalancerNodePorts" "slowlogLogSlowerThan"
-  "privateChannels") -}}
+  "privateChannels" "leases") -}}
 {{- if or $value (and $mayBeEmpty (not (kindIs "invalid" $value))) -}}
 {{- $_ := set $kept $key $value -}}
 {{- end -}}

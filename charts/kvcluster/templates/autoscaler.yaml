@@ -6,8 +6,8 @@
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
-  name: {{ include "kvcluster.name" $ }}
-  namespace: {{ $.Release.Namespace }}
+  name: {{ include "kvcluster.name" $ | quote }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvcluster.labels" $ | nindent 4 }}
   annotations:
@@ -18,7 +18,7 @@ spec:
   scaleTargetRef:
     apiVersion: ringkv.dev/v1alpha1
     kind: KvCluster
-    name: {{ include "kvcluster.name" $ }}
+    name: {{ include "kvcluster.name" $ | quote }}
   minReplicas: {{ int .minReplicas }}
   maxReplicas: {{ int .maxReplicas }}
   {{- with .metrics }}

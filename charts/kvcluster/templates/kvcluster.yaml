@@ -1,8 +1,9 @@
+# A rollback of the CRD removes v1, and Helm can neither upgrade nor roll back a release that uses it.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
-  name: {{ include "kvcluster.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "kvcluster.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "kvcluster.labels" . | nindent 4 }}
     {{- with .Values.labels }}
@@ -47,7 +48,7 @@ spec:
   durability: {{ . }}
   {{- end }}
   {{- with .Values.maxValueBytes }}
-  maxValueBytes: {{ int64 . }}
+  maxValueBytes: {{ toJson . }}
   {{- end }}
   {{- $policy := deepCopy (.Values.networkPolicy | default dict) }}
   {{- if kindIs "slice" $policy.clients }}
@@ -94,13 +95,16 @@ spec:
     {{- with include "kvcluster.omitEmpty" (omit .Values.router "replicas" "service" "autoscaled" "autoscaling") }}
     {{- . | nindent 4 }}
     {{- end }}
-  {{- if .Values.auth.enabled }}
+  {{- $auth := include "kvcluster.omitEmpty" (omit .Values.auth "enabled") }}
+  {{- if include "kvcluster.isAnonymous" . }}
+  {{- if or .Values.auth.enabled .Values.auth.existingSecret .Values.auth.usersSecret }}
+  {{- $optOut := ternary "allowAnonymous=true" "auth.enabled=false" (not (empty .Values.allowAnonymous)) }}
+  {{- fail (printf "%s lets anyone in, but other auth values require a login: remove it, or them" $optOut) }}
+  {{- end }}
+  allowAnonymous: true
+  {{- else if or .Values.auth.enabled $auth }}
   auth:
-    {{- include "kvcluster.omitEmpty" (omit .Values.auth "enabled") | default "{}" | nindent 4 }}
-  {{- else if .Values.auth.existingSecret }}
-  {{- fail "auth.existingSecret requires auth.enabled=true" }}
-  {{- else if .Values.auth.usersSecret }}
-  {{- fail "auth.usersSecret requires auth.enabled=true" }}
+    {{- $auth | default "{}" | nindent 4 }}
   {{- end }}
   {{- /* An empty map is false in a template, and `allowPlaintext: false` must be rendered. */}}
   {{- if kindIs "map" .Values.tls }}
@@ -126,7 +130,7 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
     {{- with .Values.rebalance.maxBytesPerSecond }}
-    maxBytesPerSecond: {{ int64 . }}
+    maxBytesPerSecond: {{ toJson . }}
     {{- end }}
     {{- with .Values.rebalance.parallelHandoffs }}
     parallelHandoffs: {{ int . }}

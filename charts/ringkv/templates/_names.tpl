@@ -22,7 +22,7 @@
 
 {{- define "ringkv.selector" -}}
 app.kubernetes.io/name: ringkv-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "ringkv.labels" -}}

@@ -114,5 +114,5 @@ objects, so delete is granted only for resources that the operator deletes or ad
 {{- define "ringkv.subject" -}}
 - kind: ServiceAccount
   name: {{ include "ringkv.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
 {{- end -}}

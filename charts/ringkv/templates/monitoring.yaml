@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "ringkv.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}
@@ -28,7 +28,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "ringkv.name" $ }}-{{ .suffix }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" $ | nindent 4 }}
     {{- with $.Values.podMonitor.labels }}
@@ -70,7 +70,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "ringkv.name" $ }}-dashboard
-  namespace: {{ .namespace | default $.Release.Namespace }}
+  namespace: {{ .namespace | default $.Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" $ | nindent 4 }}
     {{- .labels | default (dict "grafana_dashboard" "1") | toYaml | nindent 4 }}

@@ -4,7 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "ringkv.name" . }}-leader
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
 rules:
@@ -21,7 +21,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "ringkv.name" . }}-leader
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
 roleRef:
@@ -36,7 +36,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "ringkv.clusterName" $ }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels:
     {{- include "ringkv.labels" $ | nindent 4 }}
 rules:
@@ -46,7 +46,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "ringkv.clusterName" $ }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   labels:
     {{- include "ringkv.labels" $ | nindent 4 }}
 roleRef:

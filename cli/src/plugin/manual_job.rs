@@ -69,7 +69,8 @@ pub(super) fn build(
         operator::add_scratch(size, &mut pod["spec"]);
     }
     let owner = json!({
-        "apiVersion": cluster["apiVersion"],
+        // kubectl reads `v1`, which a rollback of the CRD removes.
+        "apiVersion": crd::api::api_resource().api_version,
         "kind": cluster["kind"],
         "name": resource::name(cluster),
         "uid": cluster["metadata"]["uid"],

@@ -32,6 +32,9 @@ fn convert(source: &Value, is_passed_through: bool) -> Value {
             schema[keyword] = value.clone();
         }
     }
+    if source["x-kubernetes-int-or-string"] == true {
+        schema["type"] = json!(["integer", "string"]);
+    }
     for keyword in ["minimum", "maximum"] {
         if let Some(bound) = source[keyword].as_f64() {
             schema[keyword] = if bound.fract() == 0.0 { json!(bound as i64) } else { json!(bound) };
@@ -70,6 +73,8 @@ fn convert_field(parent: &Value, name: &str) -> Value {
     if !is_required && (source["type"] != "object" || source["nullable"] == true) {
         if let Some(kind) = source.get("type") {
             schema["type"] = json!([kind, "null"]);
+        } else if let Some(Value::Array(kinds)) = schema.get_mut("type") {
+            kinds.push(json!("null"));
         }
         if let Some(Value::Array(variants)) = schema.get_mut("enum")
             && !variants.contains(&Value::Null)

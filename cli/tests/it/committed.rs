@@ -62,5 +62,5 @@ fn every_field_of_a_cluster_can_be_set_by_its_chart() {
 }
 
 fn spec_schema() -> serde_json::Value {
-    crd_version("v1alpha1")["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
+    crd_version("v1")["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
 }

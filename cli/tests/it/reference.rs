@@ -17,7 +17,8 @@ Each command needs at least the listed [role](../operate/security.md#users-and-r
 are, in ascending order, `read`, `write` and `admin`.";
 
 const KVCLUSTER_INTRODUCTION: &str = "\
-A `KvCluster` (`ringkv.dev/v1alpha1`) describes one ringkv cluster. Standard Kubernetes types, such
+A `KvCluster` describes one ringkv cluster, with the same fields in `ringkv.dev/v1` and `v1alpha1`.
+See [what is frozen](../operate/production.md#api-versions). Standard Kubernetes types, such
 as affinities and tolerations, are not expanded here. The quoted limits are validation rules, each
 shown as the message with which the API server rejects a value.";
 
@@ -130,7 +131,7 @@ fn across_shards(command: &CommandSpec) -> &'static str {
 
 /// The page that lists the fields of the custom resource.
 pub(crate) fn kvcluster() -> String {
-    let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];
+    let schema = &crd_version("v1")["schema"]["openAPIV3Schema"];
     let mut page = page("KvCluster", KVCLUSTER_INTRODUCTION);
     let header = ["Field", "Type", "Default", "Description", "Limits"];
     for (title, name) in [("Spec", "spec"), ("Status", "status")] {
@@ -169,6 +170,7 @@ fn type_of(field: &Value) -> String {
     match field["type"].as_str() {
         Some("array") => format!("list of {}s", type_of(&field["items"])),
         Some("object") if field["additionalProperties"].is_object() => "map".to_owned(),
+        None if field["x-kubernetes-int-or-string"] == true => "integer or quantity".to_owned(),
         other => other.unwrap_or("any").to_owned(),
     }
 }

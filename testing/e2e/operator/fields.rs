@@ -83,6 +83,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("restore", restore, null()),
         ("node.cacheBytes", json!(64 << 20), null()),
         ("node.leaseMilliseconds", json!(600), null()),
+        ("node.leases", json!(false), null()),
         ("node.maxScriptMilliseconds", json!(10_000), null()),
         ("router.replicas", json!(2), json!(1)),
         ("router.maxClientsBytes", json!(512 << 20), null()),

@@ -2,8 +2,9 @@
 {{- $host := printf "$(%s_SERVICE_HOST)" (include "kvcluster.httpService" . | upper | replace "-" "_") }}
 {{- $own := printf "ghcr.io/ringkv/ringkv:%s" .Chart.AppVersion }}
 {{- $hasTls := kindIs "map" .Values.tls }}
+{{- $hasPassword := not (include "kvcluster.isAnonymous" .) }}
 {{- $secrets := dict }}
-{{- if .Values.auth.enabled }}
+{{- if $hasPassword }}
 {{- $_ := set $secrets "auth" (.Values.auth.existingSecret | default (printf "%s-auth" $name)) }}
 {{- end }}
 {{- if $hasTls }}
@@ -15,7 +16,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-test
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "kvcluster.labels" . | nindent 4 }}
     ringkv.dev/test-of: {{ $name | quote }}
@@ -43,7 +44,7 @@ spec:
         - status
         - --url
         - {{ .Values.tests.url | default (printf "http://%s:5000" $host) | quote }}
-        {{- if .Values.auth.enabled }}
+        {{- if $hasPassword }}
         - --password-file
         - /etc/ringkv/auth/password
         {{- end }}
@@ -72,6 +73,6 @@ spec:
     {{- range $volume, $secret := . }}
     - name: {{ $volume }}
       secret:
-        secretName: {{ $secret }}
+        secretName: {{ $secret | quote }}
     {{- end }}
       {{- end }}

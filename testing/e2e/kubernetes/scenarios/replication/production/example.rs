@@ -37,9 +37,7 @@ impl Example {
         let spec = &mut resource["spec"];
         spec["storage"] = json!({ "size": "1Gi", "class": "zonal" });
         spec["replaceAfterSeconds"] = json!(40);
-        for section in ["backup", "restore"] {
-            spec[section]["location"] = json!(garage.location(PREFIX));
-        }
+        spec["backup"]["location"] = json!(garage.location(PREFIX));
         for section in ["node", "router"] {
             spec[section]["resources"]["requests"]["cpu"] = json!("100m");
         }
