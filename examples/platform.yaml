@@ -27,8 +27,6 @@ spec:
   node:
     labels:
       app.kubernetes.io/part-of: shop
-  # A Service that leaves Kubernetes needs TLS.
-  tls: {}
   router:
     labels:
       app.kubernetes.io/part-of: shop

@@ -1,4 +1,4 @@
-# A rollback of the CRD removes v1, and Helm can neither upgrade nor roll back a release that uses it.
+# A rollback of the CRD removes v1, and `helm rollback` then fails for a release that uses it.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -294,6 +294,15 @@ fn an_empty_security_context_leaves_the_uid_to_the_platform() {
 }
 
 #[test]
+fn leases_are_on_unless_the_spec_turns_them_off() {
+    for (leases, is_off) in [(json!(null), false), (json!(true), false), (json!(false), true)] {
+        let set = build(&json!({ "node": { "leases": leases } }), "StatefulSet", "demo");
+        let arguments = set["spec"]["template"]["spec"]["containers"][0]["args"].as_array();
+        assert_eq!(arguments.unwrap().contains(&json!("--no-leases")), is_off, "{leases}");
+    }
+}
+
+#[test]
 fn eviction_becomes_flags_of_the_storage_pods() {
     let databases = json!([{ "database": 1, "policy": "allkeys-lru" }]);
     let spec = json!({ "eviction": { "databases": databases, "maxBytes": 1 << 20 } });

@@ -39,9 +39,6 @@ const MOUNTS: [&str; 2] = ["node, router: volumes", "node, router: volumeMounts"
 /// the field in both sections at once.
 fn fields() -> Vec<(&'static str, Value, Value)> {
     let service = json!({
-        "type": "LoadBalancer",
-        "loadBalancerSourceRanges": ["192.0.2.0/24"],
-        "externalTrafficPolicy": "Local",
         "labels": { "example.com/a": "b" },
         "annotations": { "example.com/a": "b" },
     });
@@ -170,6 +167,18 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
         .map(|pod| json!({ "node": pod, "router": pod }));
     let fields =
         fields.chain([("volumes and mounts", Trial::Change { apply, revert, reason: None })]);
+    let service = json!({
+        "type": "LoadBalancer",
+        "loadBalancerSourceRanges": ["192.0.2.0/24"],
+        "externalTrafficPolicy": "Local",
+    });
+    let tls = json!({ "clients": { "allowPlaintext": true } });
+    let exposed = Trial::Change {
+        apply: json!({ "router": { "service": service }, "tls": tls }),
+        revert: json!({ "router": { "service": null }, "tls": null }),
+        reason: Some("PlaintextAllowed"),
+    };
+    let fields = fields.chain([("a load balancer", exposed)]);
     let far = json!({ "nodeSelector": { "example.com/disk": "nowhere" } });
     let near = json!({ "nodeSelector": null });
     let large = json!({ "resources": { "requests": { "cpu": "1000" } } });

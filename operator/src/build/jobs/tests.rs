@@ -211,3 +211,15 @@ fn a_restore_that_may_need_a_point_gets_scratch_space() {
         assert_eq!(last(&container["env"]), json!({ "name": "TMPDIR", "value": "/scratch" }));
     }
 }
+
+#[test]
+fn a_restore_without_a_location_reads_the_backups() {
+    let storage =
+        json!({ "location": "s3://a/b", "credentialsSecret": "s3", "encryptionKeySecret": "key" });
+    let job = |section: &Value| {
+        let cluster = valid(&json!({ "backup": storage, "restore": section }));
+        let section = cluster.spec.restore.as_ref().unwrap();
+        restore(&cluster, section, [10, 96, 0, 7].into(), DatabaseSet::EMPTY)
+    };
+    assert_eq!(job(&json!({})), job(&storage));
+}

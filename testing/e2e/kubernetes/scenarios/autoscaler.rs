@@ -49,6 +49,36 @@ fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
 }
 
 #[test]
+fn only_a_person_takes_a_cluster_without_copies_below_three_pods() -> anyhow::Result<()> {
+    scenario("autoscaler-floor", |namespace| {
+        let kubectl = &namespace.kubectl;
+        Cluster::apply(namespace, "unset", &json!({ "paused": true, "replicas": 4 }))?;
+        Cluster::apply(namespace, "single", &json!({ "paused": true, "copies": 1 }))?;
+        let autoscale = |name: &str, replicas: u8, dry_run: &str| {
+            let path = format!(
+                "/apis/ringkv.dev/v1/namespaces/{}/kvclusters/{name}/scale",
+                namespace.name
+            );
+            let mut scale: Value = serde_json::from_str(&kubectl.raw(&path)?)?;
+            scale["spec"]["replicas"] = json!(replicas);
+            let user = "--as=system:serviceaccount:kube-system:horizontal-pod-autoscaler";
+            let put = ["replace", &format!("--raw={path}{dry_run}"), user, "--filename=-"];
+            kubectl.feed(&put, Some(&scale.to_string()))
+        };
+        // The policy reads the KvCluster from a cache, and a status update can cause a conflict.
+        wait::until("the autoscaler is refused", SYNC_TIMEOUT, || {
+            let refusal = autoscale("unset", 2, "?dryRun=All").err().context("it may scale")?;
+            ensure!(format!("{refusal:#}").contains("minReplicas to 3"), "{refusal:#}");
+            Ok(())
+        })?;
+        for (name, replicas) in [("single", 2), ("unset", 3)] {
+            wait::until("the autoscaler scales", SYNC_TIMEOUT, || autoscale(name, replicas, ""))?;
+        }
+        kubectl.run(&["scale", "kvc/unset", "--replicas=2"]).map(drop)
+    })
+}
+
+#[test]
 fn a_rising_and_falling_load_scales_the_cluster_but_a_rebalance_does_not() -> anyhow::Result<()> {
     exclusive_scenario("elastic", |namespace| {
         if !namespace.settings.can_break_nodes("the test provides the metrics API") {

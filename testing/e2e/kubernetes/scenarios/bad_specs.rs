@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::small;
-use crate::harness::cluster::{AVAILABLE_TIMEOUT, Cluster};
+use crate::harness::cluster::Cluster;
 use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::{CRD_NAME, Namespace, exclusive_scenario, scenario};
 use crate::harness::settings::files_in;
@@ -36,6 +36,28 @@ fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
                 let applied = namespace.kubectl.feed(&apply, Some(&document));
                 applied.with_context(|| file.display().to_string())?;
             }
+        }
+        Ok(())
+    })
+}
+
+/// Only an API server can parse a time zone, or check a pattern.
+#[test]
+fn a_misspelled_time_zone_or_size_is_refused() -> anyhow::Result<()> {
+    scenario("misspelled", |namespace| {
+        let backup = json!({
+            "location": "/", "volumeClaim": "a", "schedule": "@daily", "timeZone": "Europe/Berln",
+        });
+        let limits = json!({ "databases": [{ "database": 1, "maxBytes": "10GB" }] });
+        for (spec, expected) in [
+            (json!({ "backup": backup }), "such as Europe/Berlin"),
+            (json!({ "limits": limits }), "must be a number of bytes or a quantity"),
+            (json!({ "maxValueBytes": "32MB" }), "must be a number of bytes or a quantity"),
+            (json!({ "maxValueBytes": "1e7" }), "should match"),
+        ] {
+            let refusal = Cluster::apply(namespace, "demo", &spec).err();
+            let refusal = format!("{:#}", refusal.with_context(|| format!("{spec} is accepted"))?);
+            ensure!(refusal.contains(expected), "expected {expected:?}, got: {refusal}");
         }
         Ok(())
     })
@@ -72,15 +94,6 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
     for document in earlier {
         let applied = namespace.kubectl.feed(&["apply", "--filename=-"], Some(document));
         applied.context("a valid earlier version was refused")?;
-        // One validation rule depends on the status. `kubectl apply` does not write the status, so
-        // wait until the operator has.
-        if document.contains("\n  copies: 0/3") {
-            Cluster::existing(namespace, "demo").wait(
-                "the status is written",
-                AVAILABLE_TIMEOUT,
-                |it| it["status"]["copies"] == "0/3",
-            )?;
-        }
     }
     let refusal = namespace.kubectl.refused(&["apply", "--filename=-"], Some(bad));
     if !earlier.is_empty() || refusal.is_err() {

@@ -33,14 +33,63 @@ fn charts_are_clean_and_render_valid_manifests() -> anyhow::Result<()> {
             }
             println!("    {chart}: {} sets of values", sets.len());
         }
-        for value in ["--set=auth.existingSecret=mine", "--set=auth.usersSecret=mine"] {
-            let rendered = helm(namespace.settings, &["template", "charts/kvcluster", value]);
-            let is_refused = rendered.is_err_and(|it| it.to_string().contains("auth.enabled"));
-            ensure!(is_refused, "{value} renders a cluster without a password");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_cluster_chart_states_only_the_choices_in_its_values() -> anyhow::Result<()> {
+    scenario("chart-choices", |namespace| {
+        let render = |values: &str| -> anyhow::Result<Value> {
+            let (only, set) = ("--show-only=templates/kvcluster.yaml", format!("--set={values}"));
+            let text = helm(namespace.settings, &["template", "charts/kvcluster", only, &set])?;
+            Ok(serde_saphyr::from_str(&text)?)
+        };
+        let unset = render("replicas=3")?;
+        ensure!(unset["apiVersion"] == "ringkv.dev/v1alpha1", "0.5.0's CRD lacks this version");
+        for (values, field, expected) in [
+            ("auth.enabled=true", "/spec/auth", json!({})),
+            ("auth.existingSecret=mine", "/spec/auth", json!({ "existingSecret": "mine" })),
+            ("auth.enabled=false", "/spec/allowAnonymous", json!(true)),
+            ("allowAnonymous=true", "/spec/allowAnonymous", json!(true)),
+            ("copies=1", "/spec/copies", json!(1)),
+            ("copies=3", "/spec/copies", json!(3)),
+            ("node.leases=false", "/spec/node/leases", json!(false)),
+            ("router.privateChannels=false", "/spec/router/privateChannels", json!(false)),
+            ("router.privateChannels=true", "/spec/router/privateChannels", json!(true)),
+            ("router.pipelineOrder=strict", "/spec/router/pipelineOrder", json!("strict")),
+            ("router.pipelineOrder=per-key", "/spec/router/pipelineOrder", json!("per-key")),
+            ("maxValueBytes=32Mi", "/spec/maxValueBytes", json!("32Mi")),
+        ] {
+            ensure!(unset.pointer(field).is_none(), "{field} is rendered by default");
+            let rendered = render(values)?;
+            ensure!(rendered.pointer(field) == Some(&expected), "{values} renders {rendered}");
         }
-        let shared = ["template", "charts/kvcluster", "--set=router.privateChannels=false"];
-        let rendered = helm(namespace.settings, &shared)?;
-        ensure!(rendered.contains("privateChannels: false"), "the opt-out is dropped");
+        for login in ["auth.existingSecret=mine", "auth.usersSecret=mine"] {
+            let rendered = render(&format!("auth.enabled=false,{login}"));
+            let is_refused = rendered.is_err_and(|it| it.to_string().contains("auth.enabled"));
+            ensure!(is_refused, "{login} renders a cluster without a password");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn names_that_look_like_numbers_or_booleans_stay_strings() -> anyhow::Result<()> {
+    scenario("chart-names", |namespace| {
+        for (chart, values, more) in [
+            ("ringkv", "everything", "--set=watchNamespaces={n},crds.enabled=false"),
+            ("kvcluster", "autoscaling", "--set=auth.existingSecret=y"),
+        ] {
+            let path = format!("charts/{chart}");
+            let values = format!("--values={path}/ci/{values}-values.yaml");
+            let arguments = ["template", "n", &path, "--namespace=1234", &values, more];
+            let text = helm(namespace.settings, &arguments)?;
+            let is_bare =
+                |line: &&str| [": n", ": y", ": 1234"].iter().any(|it| line.ends_with(it));
+            let bare = Vec::from_iter(text.lines().filter(is_bare));
+            ensure!(bare.is_empty() && text.contains(r#"namespace: "1234""#), "{chart}: {bare:?}");
+        }
         Ok(())
     })
 }

@@ -48,14 +48,15 @@ fn helm_waits_for_ready_and_an_upgrade_keeps_the_replication_factor() -> anyhow:
         let spec = &cluster.get()?["spec"];
         ensure!(spec["paused"] == true && spec["copies"].is_null(), "{spec}");
         cluster.patch_spec(&json!({ "paused": false }))?;
-        cluster.wait_warning("ReplicationFactorKept")?;
         let status = &cluster.wait_settled(3)?["status"];
         ensure!(status["copies"] == "3/3", "{status}");
 
         values["copies"] = json!(1);
-        run(namespace, "upgrade", &values, &["--wait", "--timeout=120s"])?;
-        let status = &cluster.get()?["status"];
-        ensure!(status["copies"] == "1/1", "{status}");
+        values["replaceAfterSeconds"] = json!(10);
+        run(namespace, "upgrade", &values, &[])?;
+        cluster.wait("the replicas are deleted", SETTLE_TIMEOUT, |resource| {
+            resource["status"]["copies"] == "1/1" && has_condition(resource, "Ready", "True")
+        })?;
         cluster.wait_warning("ReplicationFactorLowered")?;
         cluster.require_replies(&[("GET a", "1")])
     })
@@ -108,11 +109,15 @@ fn a_larger_size_with_a_mistyped_selector_is_rolled_back_without_a_restart() -> 
     })
 }
 
-/// Installs or upgrades the release `demo` with exactly these values.
+/// Installs or upgrades the release `demo` with exactly these values, and without a password.
 fn run(namespace: &Namespace, verb: &str, values: &Value, flags: &[&str]) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), values.to_string())?;
     let file = file.path().display().to_string();
     let release = [verb, "demo", "charts/kvcluster", "--namespace", &namespace.name];
-    helm(namespace.settings, &[&release[..], &["--values", &file], flags].concat()).map(drop)
+    helm(
+        namespace.settings,
+        &[&release[..], &["--values", &file, "--set=auth.enabled=false"], flags].concat(),
+    )
+    .map(drop)
 }
