@@ -173,8 +173,8 @@ fn finished_restore(success: &SucceededJob) -> ConditionState {
         (None, None) => format!("the restore Job succeeded at {time}, but its result is gone"),
         (None, Some(_)) => {
             let message = format!(
-                "the cluster started empty at {time}, because spec.restore.location held no \
-                 backup; if you expected one, check the location"
+                "the cluster started empty at {time}, because the location held no backup; if you \
+                 expected one, check spec.restore.location, or else spec.backup.location"
             );
             return ConditionState::no(reason::NO_BACKUP_FOUND, message);
         }

@@ -26,7 +26,7 @@ pub struct Backup {
     /// The time zone of the schedule, such as `Europe/Berlin`.
     #[serde(default = "defaults::time_zone")]
     #[schemars(length(max = 64))]
-    #[x_kube(validation = rules::TIME_ZONE)]
+    #[x_kube(validation = Rule::from(rules::TIME_ZONE).optional_old_self(true))]
     pub time_zone: String,
     /// Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
     #[serde(default)]

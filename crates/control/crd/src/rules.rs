@@ -374,10 +374,12 @@ pub(crate) const SCHEDULE_IN_RANGE: Rule = (
     "backup.schedule has a value out of range: its fields are minute (0-59), hour (0-23), day \
      (1-31), month (1-12) and weekday (0-6, from Sunday)",
 );
-/// An unknown zone makes `getHours` fail, and the API server then shows the message too. A CronJob
-/// accepts neither an offset nor `Local`.
+/// An unknown zone makes `getHours` fail, and the API server then shows the message too. It would
+/// do so even for an unchanged value, which would block status updates. A CronJob accepts neither
+/// an offset nor `Local`.
 pub(crate) const TIME_ZONE: Rule = (
-    "self.matches('^[A-Z]') && self != 'Local' && timestamp(0).getHours(self) >= 0",
+    "oldSelf.hasValue() && oldSelf.value() == self || \
+     self.matches('^[A-Z]') && self != 'Local' && timestamp(0).getHours(self) >= 0",
     "backup.timeZone must be a name from the IANA time zone database, such as Europe/Berlin",
 );
 pub(crate) const BACKUP_NEEDS_LOCATION: Rule =

@@ -64,7 +64,10 @@ fn auth_is_not_lost_while_a_rollback_would_open_the_cluster() {
 
 #[test]
 fn a_stored_service_without_tls_can_be_updated_but_not_exposed_further() {
-    let spec = |kind: &str, replicas: i32| json!({ "replicas": replicas, "router": { "service": { "type": kind } } });
+    let spec = |kind: &str, replicas: i32| {
+        let router = json!({ "service": { "type": kind } });
+        json!({ "replicas": replicas, "router": router })
+    };
     check(OLD, &spec("NodePort", 3), &spec("NodePort", 4), None);
     check(OLD, &spec("NodePort", 3), &spec("ClusterIP", 3), None);
     check(OLD, &spec("NodePort", 3), &spec("LoadBalancer", 3), Some("set tls: {}"));
@@ -78,4 +81,15 @@ fn a_cluster_without_copies_may_give_up_replication_but_not_while_its_class_chan
         let moved = json!({ "replicas": replicas, "storage": { "class": "fast" } });
         check(NEW, &json!({}), &moved, Some("storage.class cannot be changed"));
     }
+}
+
+#[test]
+fn a_stored_time_zone_that_is_invalid_blocks_no_update() {
+    let spec = |zone: &str| {
+        json!({
+            "backup": { "location": "/", "volumeClaim": "a", "continuous": true, "timeZone": zone },
+        })
+    };
+    check(OLD, &spec("berlin"), &spec("berlin"), None);
+    check(OLD, &spec("Etc/UTC"), &spec("berlin"), Some("backup.timeZone must be"));
 }
