@@ -1,6 +1,6 @@
 # Scales the number of shards with load. The autoscaler must target the KvCluster, not the
 # StatefulSet, so that the operator can move the data. Requires the Kubernetes Metrics Server.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: elastic
@@ -33,7 +33,7 @@ metadata:
     argocd.argoproj.io/ignore-healthcheck: "true"
 spec:
   scaleTargetRef:
-    apiVersion: ringkv.dev/v1alpha1
+    apiVersion: ringkv.dev/v1
     kind: KvCluster
     name: elastic
   minReplicas: 3

@@ -6,7 +6,7 @@
 #
 # s3.env sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless
 # the storage is Amazon's. Keep backup.key outside Kubernetes: without it, nothing can be restored.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: orders

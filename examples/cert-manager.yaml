@@ -67,7 +67,7 @@ spec:
   issuerRef:
     name: payments
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: payments

@@ -1,5 +1,5 @@
 # Three replicas of every shard, so the cluster survives the loss of a node or a volume.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: carts

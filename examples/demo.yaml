@@ -3,7 +3,7 @@
 #   kubectl apply -f examples/demo.yaml
 #   kubectl wait kvcluster/demo --for=condition=Ready --timeout=2m
 #   kubectl scale kvcluster/demo --replicas=5
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: demo

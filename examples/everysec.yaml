@@ -1,7 +1,7 @@
 # For caches and other data that can be recomputed. Writes are acknowledged before their fsync,
 # which follows within a second. A process crash loses nothing, but a power failure can lose the
 # last second of writes.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: cache

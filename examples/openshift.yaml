@@ -2,7 +2,7 @@
 # empty security context removes the fixed IDs but keeps runAsNonRoot and the seccomp profile.
 #
 # Install the operator with --set-json 'securityContext={}'.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: restricted

@@ -3,7 +3,7 @@
 #   kubectl get secret vault-auth -o jsonpath='{.data.password}' | base64 --decode
 #
 # Redis clients send it with AUTH, and HTTP clients send it as a bearer token.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: vault
@@ -21,7 +21,7 @@ metadata:
 stringData:
   password: change-me-before-you-use-it
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: safe

@@ -1,6 +1,6 @@
 # A cluster on a shared platform: only listed clients may connect, a load balancer publishes only
 # the Redis port, and pods and volumes have the platform's labels.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: orders

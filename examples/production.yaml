@@ -18,7 +18,7 @@ metadata:
 value: 100000
 description: Schedules ringkv pods ahead of stateless workloads.
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: orders

@@ -3,7 +3,7 @@
 #
 #   kubectl apply -f examples/restore.yaml
 #   kubectl wait kvcluster/orders --for=condition=Ready --timeout=1h
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: orders

@@ -3,7 +3,7 @@
 #
 # Clients in the mesh still reach the routers, without the mesh's encryption. Use spec.tls instead,
 # as in tls.yaml.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: unmeshed

@@ -16,7 +16,7 @@ stringData:
     jobs write:1,2 change-this-one-too
     reports read change-me-as-well-please
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: ledger
