@@ -6,7 +6,7 @@
 #
 # s3.env sets AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless
 # the storage is Amazon's. Keep backup.key outside Kubernetes: without it, nothing can be restored.
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: orders
@@ -25,10 +25,7 @@ spec:
     keepDays: 30
     keepLast: 7
   # If the cluster is ever lost, applying this manifest again brings its data back. The first time,
-  # there is no backup yet, and the cluster starts empty.
+  # there is no backup yet, and the cluster starts empty. The storage is that of `backup`.
   restore:
-    location: s3://my-backups/orders
-    credentialsSecret: s3
-    encryptionKeySecret: backup-key
     at: latest
     ifExists: true

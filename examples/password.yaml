@@ -8,7 +8,7 @@ metadata:
 stringData:
   password: change-me-before-you-use-it
 ---
-apiVersion: ringkv.dev/v1alpha1
+apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
   name: safe

@@ -52,6 +52,7 @@ pub(crate) struct ValidCluster {
     pub(crate) is_scale_in_forced: bool,
     /// The spec, with `image` always set. While an upgrade is held, that is the present image.
     /// Once the login is [resolved](Self::resolve_login), only an open cluster has no `auth`.
+    /// `restore` includes what it inherits from `backup`.
     pub(crate) spec: KvClusterSpec,
 }
 
@@ -159,6 +160,7 @@ pub(crate) fn validate(
 ) -> Result<ValidCluster, String> {
     let name = cluster.name_any();
     let mut spec = cluster.spec.clone();
+    spec.inherit_restore_storage();
     check_name(&name)?;
     check_ranges(&spec)?;
     check_secret(&spec, Names(&name))?;
