@@ -65,6 +65,4072 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
+        properties:
+          metadata:
+            properties:
+              name:
+                type: string
+            type: object
+          spec:
+            properties:
+              allowAnonymous:
+                nullable: true
+                type: boolean
+              auth:
+                nullable: true
+                properties:
+                  allowRemoval:
+                    nullable: true
+                    type: boolean
+                  connectionSecrets:
+                    items:
+                      properties:
+                        annotations:
+                          additionalProperties:
+                            type: string
+                          maxProperties: 64
+                          type: object
+                        labels:
+                          additionalProperties:
+                            maxLength: 63
+                            type: string
+                          maxProperties: 64
+                          type: object
+                        user:
+                          maxLength: 128
+                          type: string
+                      required:
+                      - user
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - user
+                    x-kubernetes-list-type: map
+                  existingSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        auth.existingSecret must be the name of a Secret in this namespace with the key
+                        password; omit it to have a password generated
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  usersSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                type: object
+              backup:
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  caSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  continuous:
+                    nullable: true
+                    type: boolean
+                  credentialsSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  deadlineSeconds:
+                    default: 21600
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  encryptionKeySecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  holdDays:
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  intervalSeconds:
+                    format: int32
+                    maximum: 20.0
+                    minimum: 2.0
+                    nullable: true
+                    type: integer
+                  keepDays:
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  keepLast:
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  location:
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix,
+                        or a directory on volumeClaim, such as /demo; an endpoint belongs in
+                        credentialsSecret
+                      rule: self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')
+                  maxAgeSeconds:
+                    default: 93600
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  priorityClassName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  resources:
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                    type: object
+                  schedule:
+                    maxLength: 128
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        backup.schedule must be five cron fields, such as 0 3 * * *, or a macro such as
+                        @daily; set the time zone in backup.timeZone
+                      rule: >-
+                        self.matches('^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[-0-9A-Za-z*?,/]+( +[-0-9A-Za-z*?,/]+){4})$')
+                    - message: "backup.schedule has a value out of range: its fields are minute (0-59), hour (0-23), day (1-31), month (1-12) and weekday (0-6, from Sunday)"
+                      rule: "!self.matches('^(([^ ]*[-,])?0*([6-9][0-9]|[1-9][0-9]{2})|[^ ]+ +([^ ]*[-,])?0*(2[4-9]|[3-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){2}([^ ]*[-,])?0*(0[-,/ ]|3[2-9]|[4-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){3}([^ ]*[-,])?0*(0[-,/ ]|1[3-9]|[2-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){4}([^ ]*[-,])?0*([7-9]|[1-9][0-9]))')"
+                  serviceAccountName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  suspend:
+                    default: false
+                    type: boolean
+                  timeZone:
+                    default: Etc/UTC
+                    maxLength: 64
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        backup.timeZone must be a name from the IANA time zone database, such as
+                        Europe/Berlin
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() && oldSelf.value() == self || self.matches('^[A-Z]') && self
+                        != 'Local' && timestamp(0).getHours(self) >= 0
+                  tolerations:
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
+                  volumeClaim:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                type: object
+                x-kubernetes-validations:
+                - message: backup needs a location, such as s3://bucket/prefix
+                  rule: has(self.location)
+                - message: backup needs a schedule, such as 0 3 * * *, or continuous set to true
+                  rule: has(self.schedule) || has(self.continuous) && self.continuous
+                - message: volumeClaim must be set if location is a directory, and only then
+                  rule: "!has(self.location) || (has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/'))"
+                - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
+                  rule: "!has(self.location) || has(self.credentialsSecret) || has(self.serviceAccountName) || !self.location.matches('^(s3|gs|az)://')"
+              clusterVersion:
+                maxLength: 16
+                nullable: true
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    clusterVersion must be "0.5" or "0.6"; omit it to finalize an upgrade after
+                    seven days
+                  rule: self in ['0.3', '0.4', '0.5', '0.6']
+              colocatedDatabases:
+                items:
+                  format: int32
+                  type: integer
+                maxItems: 16
+                type: array
+                x-kubernetes-validations:
+                - message: each entry of colocatedDatabases must be a database number from 0 to 15
+                  rule: self.all(database, database >= 0 && database <= 15)
+                - message: "colocatedDatabases lists a database twice: remove one of the entries"
+                  rule: self.all(one, self.exists_one(other, other == one))
+              copies:
+                format: int32
+                nullable: true
+                type: integer
+                x-kubernetes-validations:
+                - message: "copies must be 1 or 3: two replicas lose their quorum if either one fails"
+                  rule: self in [1, 3]
+              durability:
+                default: Always
+                enum:
+                - Always
+                - EverySec
+                type: string
+              eviction:
+                nullable: true
+                properties:
+                  databases:
+                    items:
+                      properties:
+                        database:
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        policy:
+                          enum:
+                          - noeviction
+                          - allkeys-lru
+                          - allkeys-lfu
+                          - allkeys-random
+                          - volatile-lru
+                          - volatile-lfu
+                          - volatile-random
+                          - volatile-ttl
+                          type: string
+                      required:
+                      - database
+                      - policy
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: "eviction.databases lists a database twice: remove one of the entries"
+                      rule: self.all(one, self.exists_one(other, other.database == one.database))
+                  maxBytes:
+                    maxLength: 32
+                    maximum: 1125899906842624.0
+                    minimum: 1048576.0
+                    nullable: true
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                        && n.compareTo(quantity('1024Ti')) <= 0)
+                type: object
+              hashTags:
+                default: false
+                type: boolean
+              hibernated:
+                nullable: true
+                type: boolean
+              image:
+                maxLength: 512
+                nullable: true
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    image must be a reference such as registry.example.com/ringkv:0.5.0, without
+                    spaces or https://; omit it to use the operator's own image
+                  rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')
+              imagePullPolicy:
+                enum:
+                - Always
+                - IfNotPresent
+                - Never
+                type: string
+              imagePullSecrets:
+                items:
+                  properties:
+                    name:
+                      maxLength: 253
+                      type: string
+                  required:
+                  - name
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-validations:
+                - message: "each entry of imagePullSecrets must name a Secret in this namespace: `- name: my-registry`"
+                  rule: >-
+                    self.all(secret, has(secret.name) &&
+                    secret.name.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'))
+                - message: "imagePullSecrets lists a Secret twice: remove the duplicate"
+                  rule: >-
+                    self.all(secret, !has(secret.name) || self.exists_one(one, has(one.name) &&
+                    one.name == secret.name))
+              limits:
+                nullable: true
+                properties:
+                  databases:
+                    items:
+                      properties:
+                        database:
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        maxBytes:
+                          maxLength: 32
+                          maximum: 1125899906842624.0
+                          minimum: 1048576.0
+                          pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                          x-kubernetes-int-or-string: true
+                      required:
+                      - database
+                      - maxBytes
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - database
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: maxBytes must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: "[0, 1, 2, 3, 4, 5, 6, 7].all(i, i >= self.size() || type(self[i].maxBytes) == int || [quantity(self[i].maxBytes)].all(n, n.compareTo(quantity('1Mi')) >= 0 && n.compareTo(quantity('1024Ti')) <= 0))"
+                    - message: maxBytes must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: "[8, 9, 10, 11, 12, 13, 14, 15].all(i, i >= self.size() || type(self[i].maxBytes) == int || [quantity(self[i].maxBytes)].all(n, n.compareTo(quantity('1Mi')) >= 0 && n.compareTo(quantity('1024Ti')) <= 0))"
+                  maxUserClients:
+                    format: int64
+                    maximum: 1000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  users:
+                    items:
+                      properties:
+                        maxClients:
+                          format: int64
+                          maximum: 1000000.0
+                          minimum: 0.0
+                          type: integer
+                        user:
+                          maxLength: 128
+                          pattern: "^[^,: ]+$"
+                          type: string
+                      required:
+                      - maxClients
+                      - user
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - user
+                    x-kubernetes-list-type: map
+                type: object
+              maxValueBytes:
+                maxLength: 32
+                maximum: 267386880.0
+                minimum: 1048576.0
+                nullable: true
+                pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                x-kubernetes-int-or-string: true
+                x-kubernetes-validations:
+                - message: must be a number of bytes or a quantity, from 1Mi to 255Mi
+                  rule: >-
+                    type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                    && n.compareTo(quantity('255Mi')) <= 0)
+              networkPolicy:
+                nullable: true
+                properties:
+                  clients:
+                    items:
+                      properties:
+                        ipBlock:
+                          properties:
+                            cidr:
+                              type: string
+                            except:
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        podSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 128
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        each peer needs either an ipBlock, or one or both of podSelector and
+                        namespaceSelector
+                      rule: >-
+                        self.all(peer, has(peer.ipBlock) != (has(peer.podSelector) ||
+                        has(peer.namespaceSelector)))
+                  enabled:
+                    nullable: true
+                    type: boolean
+                  monitoring:
+                    items:
+                      properties:
+                        ipBlock:
+                          properties:
+                            cidr:
+                              type: string
+                            except:
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        podSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 128
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        each peer needs either an ipBlock, or one or both of podSelector and
+                        namespaceSelector
+                      rule: >-
+                        self.all(peer, has(peer.ipBlock) != (has(peer.podSelector) ||
+                        has(peer.namespaceSelector)))
+                type: object
+                x-kubernetes-validations:
+                - message: "clients and monitoring restrict nobody while enabled is false: remove them, or remove enabled"
+                  rule: "!has(self.enabled) || self.enabled || !(has(self.clients) || has(self.monitoring))"
+              node:
+                default: {}
+                properties:
+                  affinity:
+                    nullable: true
+                    properties:
+                      nodeAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                preference:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - preference
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            properties:
+                              nodeSelectorTerms:
+                                items:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                type: array
+                            required:
+                            - nodeSelectorTerms
+                            type: object
+                        type: object
+                      podAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                podAffinityTerm:
+                                  properties:
+                                    labelSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                labelSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                      podAntiAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                podAffinityTerm:
+                                  properties:
+                                    labelSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                labelSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                    type: object
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  cacheBytes:
+                    maxLength: 32
+                    maximum: 1099511627776.0
+                    minimum: 1048576.0
+                    nullable: true
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1Mi to 1Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                        && n.compareTo(quantity('1Ti')) <= 0)
+                  containerSecurityContext:
+                    nullable: true
+                    properties:
+                      allowPrivilegeEscalation:
+                        type: boolean
+                      appArmorProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      capabilities:
+                        properties:
+                          add:
+                            items:
+                              type: string
+                            type: array
+                          drop:
+                            items:
+                              type: string
+                            type: array
+                        type: object
+                      privileged:
+                        type: boolean
+                      procMount:
+                        type: string
+                      readOnlyRootFilesystem:
+                        type: boolean
+                      runAsGroup:
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        type: boolean
+                      runAsUser:
+                        format: int64
+                        type: integer
+                      seLinuxOptions:
+                        properties:
+                          level:
+                            type: string
+                          role:
+                            type: string
+                          type:
+                            type: string
+                          user:
+                            type: string
+                        type: object
+                      seccompProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      windowsOptions:
+                        properties:
+                          gmsaCredentialSpec:
+                            type: string
+                          gmsaCredentialSpecName:
+                            type: string
+                          hostProcess:
+                            type: boolean
+                          runAsUserName:
+                            type: string
+                        type: object
+                    type: object
+                  env:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        value:
+                          type: string
+                        valueFrom:
+                          properties:
+                            configMapKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              properties:
+                                apiVersion:
+                                  type: string
+                                fieldPath:
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            resourceFieldRef:
+                              properties:
+                                containerName:
+                                  type: string
+                                divisor:
+                                  nullable: true
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR, RINGKV_USERS_FILE and RINGKV_METRICS_ADDRESS itself: remove them from env"
+                      rule: >-
+                        self.all(variable, !(variable.name in ['POD_NAME', 'RINGKV_TLS_DIR',
+                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE', 'RINGKV_METRICS_ADDRESS']))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  leaseMilliseconds:
+                    format: int64
+                    maximum: 800.0
+                    minimum: 200.0
+                    nullable: true
+                    type: integer
+                  leases:
+                    nullable: true
+                    type: boolean
+                  maxClients:
+                    format: int64
+                    maximum: 1000000.0
+                    minimum: 1000.0
+                    nullable: true
+                    type: integer
+                  maxScriptMilliseconds:
+                    format: int64
+                    maximum: 60000.0
+                    minimum: 100.0
+                    nullable: true
+                    type: integer
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  priorityClassName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  resources:
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "a request exceeds its limit: lower resources.requests or raise resources.limits"
+                      rule: "!has(self.requests) || !has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self.requests) || !(kind in self.limits) || !isQuantity(string(self.requests[kind])) || !isQuantity(string(self.limits[kind])) || quantity(string(self.requests[kind])).compareTo(quantity(string(self.limits[kind]))) <= 0)"
+                  securityContext:
+                    nullable: true
+                    properties:
+                      appArmorProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      fsGroup:
+                        format: int64
+                        type: integer
+                      fsGroupChangePolicy:
+                        type: string
+                      runAsGroup:
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        type: boolean
+                      runAsUser:
+                        format: int64
+                        type: integer
+                      seLinuxChangePolicy:
+                        type: string
+                      seLinuxOptions:
+                        properties:
+                          level:
+                            type: string
+                          role:
+                            type: string
+                          type:
+                            type: string
+                          user:
+                            type: string
+                        type: object
+                      seccompProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      supplementalGroups:
+                        items:
+                          format: int64
+                          type: integer
+                        type: array
+                      supplementalGroupsPolicy:
+                        type: string
+                      sysctls:
+                        items:
+                          properties:
+                            name:
+                              type: string
+                            value:
+                              type: string
+                          required:
+                          - name
+                          - value
+                          type: object
+                        type: array
+                      windowsOptions:
+                        properties:
+                          gmsaCredentialSpec:
+                            type: string
+                          gmsaCredentialSpecName:
+                            type: string
+                          hostProcess:
+                            type: boolean
+                          runAsUserName:
+                            type: string
+                        type: object
+                    type: object
+                  tolerations:
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
+                  topologySpreadConstraints:
+                    items:
+                      properties:
+                        labelSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        matchLabelKeys:
+                          items:
+                            type: string
+                          type: array
+                        maxSkew:
+                          format: int32
+                          type: integer
+                        minDomains:
+                          format: int32
+                          type: integer
+                        nodeAffinityPolicy:
+                          type: string
+                        nodeTaintsPolicy:
+                          type: string
+                        topologyKey:
+                          maxLength: 317
+                          type: string
+                        whenUnsatisfiable:
+                          maxLength: 63
+                          type: string
+                      required:
+                      - maxSkew
+                      - topologyKey
+                      - whenUnsatisfiable
+                      type: object
+                    maxItems: 8
+                    nullable: true
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a topology spread constraint needs a topologyKey such as
+                        topology.kubernetes.io/zone, a maxSkew of at least 1, and whenUnsatisfiable set to DoNotSchedule or
+                        ScheduleAnyway
+                      rule: >-
+                        self.all(c, c.topologyKey != '' && c.maxSkew >= 1 && c.whenUnsatisfiable in
+                        ['DoNotSchedule', 'ScheduleAnyway'])
+                    - message: "minDomains must be at least 1 and requires whenUnsatisfiable: DoNotSchedule"
+                      rule: >-
+                        self.all(c, !has(c.minDomains) || (c.minDomains >= 1 && c.whenUnsatisfiable ==
+                        'DoNotSchedule'))
+                    - message: nodeAffinityPolicy and nodeTaintsPolicy must be Honor or Ignore
+                      rule: >-
+                        self.all(c, (!has(c.nodeAffinityPolicy) || c.nodeAffinityPolicy in ['Honor',
+                        'Ignore']) && (!has(c.nodeTaintsPolicy) || c.nodeTaintsPolicy in ['Honor',
+                        'Ignore']))
+                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: remove one"
+                      rule: >-
+                        self.all(c, self.exists_one(o, c.topologyKey == o.topologyKey &&
+                        c.whenUnsatisfiable == o.whenUnsatisfiable))
+                  volumeMounts:
+                    items:
+                      properties:
+                        mountPath:
+                          type: string
+                        mountPropagation:
+                          type: string
+                        name:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        recursiveReadOnly:
+                          type: string
+                        subPath:
+                          type: string
+                        subPathExpr:
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
+                  volumes:
+                    items:
+                      properties:
+                        configMap:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              type: array
+                            name:
+                              type: string
+                            optional:
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        csi:
+                          properties:
+                            driver:
+                              type: string
+                            fsType:
+                              type: string
+                            nodePublishSecretRef:
+                              properties:
+                                name:
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            readOnly:
+                              type: boolean
+                            volumeAttributes:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          required:
+                          - driver
+                          type: object
+                        downwardAPI:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  fieldRef:
+                                    properties:
+                                      apiVersion:
+                                        type: string
+                                      fieldPath:
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                  resourceFieldRef:
+                                    properties:
+                                      containerName:
+                                        type: string
+                                      divisor:
+                                        nullable: true
+                                        x-kubernetes-int-or-string: true
+                                      resource:
+                                        type: string
+                                    required:
+                                    - resource
+                                    type: object
+                                required:
+                                - path
+                                type: object
+                              type: array
+                          type: object
+                        emptyDir:
+                          properties:
+                            medium:
+                              type: string
+                            sizeLimit:
+                              nullable: true
+                              x-kubernetes-int-or-string: true
+                          type: object
+                        name:
+                          type: string
+                        persistentVolumeClaim:
+                          properties:
+                            claimName:
+                              type: string
+                            readOnly:
+                              type: boolean
+                          required:
+                          - claimName
+                          type: object
+                        projected:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            sources:
+                              items:
+                                properties:
+                                  clusterTrustBundle:
+                                    properties:
+                                      labelSelector:
+                                        properties:
+                                          matchExpressions:
+                                            items:
+                                              properties:
+                                                key:
+                                                  type: string
+                                                operator:
+                                                  type: string
+                                                values:
+                                                  items:
+                                                    type: string
+                                                  type: array
+                                              required:
+                                              - key
+                                              - operator
+                                              type: object
+                                            type: array
+                                          matchLabels:
+                                            additionalProperties:
+                                              type: string
+                                            type: object
+                                        type: object
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                      path:
+                                        type: string
+                                      signerName:
+                                        type: string
+                                    required:
+                                    - path
+                                    type: object
+                                  configMap:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            key:
+                                              type: string
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                          required:
+                                          - key
+                                          - path
+                                          type: object
+                                        type: array
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                    required:
+                                    - name
+                                    type: object
+                                  downwardAPI:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            fieldRef:
+                                              properties:
+                                                apiVersion:
+                                                  type: string
+                                                fieldPath:
+                                                  type: string
+                                              required:
+                                              - fieldPath
+                                              type: object
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                            resourceFieldRef:
+                                              properties:
+                                                containerName:
+                                                  type: string
+                                                divisor:
+                                                  nullable: true
+                                                  x-kubernetes-int-or-string: true
+                                                resource:
+                                                  type: string
+                                              required:
+                                              - resource
+                                              type: object
+                                          required:
+                                          - path
+                                          type: object
+                                        type: array
+                                    type: object
+                                  secret:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            key:
+                                              type: string
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                          required:
+                                          - key
+                                          - path
+                                          type: object
+                                        type: array
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                    required:
+                                    - name
+                                    type: object
+                                  serviceAccountToken:
+                                    properties:
+                                      audience:
+                                        type: string
+                                      expirationSeconds:
+                                        format: int64
+                                        type: integer
+                                      path:
+                                        type: string
+                                    required:
+                                    - path
+                                    type: object
+                                type: object
+                              type: array
+                          type: object
+                        secret:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              type: array
+                            optional:
+                              type: boolean
+                            secretName:
+                              type: string
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: "the volume names data, internal, auth, internal-tls, router-tls and router-users are reserved for the operator: choose another name"
+                      rule: >-
+                        self.all(volume, !(volume.name in ['data', 'internal', 'auth', 'internal-tls',
+                        'router-tls', 'router-users']))
+                type: object
+              paused:
+                default: false
+                type: boolean
+              placement:
+                default: Balanced
+                enum:
+                - Classic
+                - Balanced
+                type: string
+                x-kubernetes-validations:
+                - message: "placement is immutable because it determines which shard owns each key: keep the old value, or create a new KvCluster and copy the data"
+                  rule: self == oldSelf
+              pvcRetentionPolicy:
+                default:
+                  whenDeleted: Retain
+                  whenReplaced: Delete
+                  whenScaled: Delete
+                properties:
+                  whenDeleted:
+                    default: Retain
+                    enum:
+                    - Retain
+                    - Delete
+                    type: string
+                  whenReplaced:
+                    default: Delete
+                    enum:
+                    - Retain
+                    - Delete
+                    type: string
+                  whenScaled:
+                    default: Delete
+                    enum:
+                    - Retain
+                    - Delete
+                    type: string
+                type: object
+              rebalance:
+                default:
+                  parallelHandoffs: 8
+                properties:
+                  auto:
+                    nullable: true
+                    properties:
+                      cooldownSeconds:
+                        default: 600
+                        format: int32
+                        minimum: 10.0
+                        type: integer
+                      thresholdPercent:
+                        default: 125
+                        format: int32
+                        maximum: 1000.0
+                        minimum: 110.0
+                        type: integer
+                    type: object
+                  autoscalerDownWindowSeconds:
+                    format: int32
+                    maximum: 3600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  autoscalerPauseSeconds:
+                    format: int32
+                    maximum: 3600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  autoscalerUpWindowSeconds:
+                    format: int32
+                    maximum: 3600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  maxBytesPerSecond:
+                    maxLength: 32
+                    maximum: 1125899906842624.0
+                    minimum: 1024.0
+                    nullable: true
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1024 to 1024Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1024')) >= 0
+                        && n.compareTo(quantity('1024Ti')) <= 0)
+                  parallelHandoffs:
+                    default: 8
+                    format: int32
+                    maximum: 64.0
+                    minimum: 1.0
+                    type: integer
+                type: object
+              replaceAfterSeconds:
+                default: 600
+                format: int32
+                minimum: 10.0
+                type: integer
+              replicas:
+                default: 3
+                format: int32
+                maximum: 256.0
+                minimum: 1.0
+                type: integer
+              restore:
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  at:
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        restore.at must be latest, or a date and time with a zone, such as
+                        2026-03-14T14:02:55Z or 2026-03-14 15:02 +01:00
+                      rule: >-
+                        self.matches('^(latest|[0-9]{4}-(0[1-9]|1[0-2])-[0-3][0-9][T
+                        ][0-2][0-9]:[0-5][0-9](:[0-9]{2}([.][0-9]+)?)? ?(Z|UTC|[-+][0-9]{2}(:?[0-9]{2})?))$')
+                  caSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  credentialsSecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  databases:
+                    items:
+                      properties:
+                        source:
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        target:
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      required:
+                      - source
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: "restore.databases uses a source or a target twice: give each database its own number"
+                      rule: "self.all(a, self.exists_one(b, a.source == b.source || (has(a.target) ? a.target : a.source) == (has(b.target) ? b.target : b.source)))"
+                  deadlineSeconds:
+                    default: 21600
+                    format: int32
+                    minimum: 60.0
+                    type: integer
+                  encryptionKeySecret:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  id:
+                    default: latest
+                    maxLength: 128
+                    type: string
+                  ifExists:
+                    nullable: true
+                    type: boolean
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  location:
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        location must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix,
+                        or a directory on volumeClaim, such as /demo; an endpoint belongs in
+                        credentialsSecret
+                      rule: self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  priorityClassName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  resources:
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                    type: object
+                  scratchSize:
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: restore.scratchSize must be a number with a unit suffix, such as 100Gi
+                      rule: isQuantity(self) && self.matches('^[0-9.]+[MGTP]i?$')
+                  serviceAccountName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  tolerations:
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
+                  volumeClaim:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                type: object
+                x-kubernetes-validations:
+                - message: volumeClaim must be set if location is a directory, and only then
+                  rule: "!has(self.location) || (has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/'))"
+                - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
+                  rule: "!has(self.location) || has(self.credentialsSecret) || has(self.serviceAccountName) || !self.location.matches('^(s3|gs|az)://')"
+                - message: "without a location, restore uses the Secrets, serviceAccountName and volumeClaim of backup: remove its own, or set restore.location"
+                  rule: >-
+                    has(self.location) || !(has(self.credentialsSecret) ||
+                    has(self.serviceAccountName) || has(self.encryptionKeySecret) || has(self.caSecret) ||
+                    has(self.volumeClaim))
+                - message: "restore.id and restore.at both select what to restore: remove one of them"
+                  rule: "!has(self.at) || !has(self.id) || self.id == 'latest'"
+              router:
+                default:
+                  replicas: 2
+                  service:
+                    type: ClusterIP
+                properties:
+                  affinity:
+                    nullable: true
+                    properties:
+                      nodeAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                preference:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - preference
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            properties:
+                              nodeSelectorTerms:
+                                items:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                type: array
+                            required:
+                            - nodeSelectorTerms
+                            type: object
+                        type: object
+                      podAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                podAffinityTerm:
+                                  properties:
+                                    labelSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                labelSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                      podAntiAffinity:
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                podAffinityTerm:
+                                  properties:
+                                    labelSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      properties:
+                                        matchExpressions:
+                                          items:
+                                            properties:
+                                              key:
+                                                type: string
+                                              operator:
+                                                type: string
+                                              values:
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            items:
+                              properties:
+                                labelSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  properties:
+                                    matchExpressions:
+                                      items:
+                                        properties:
+                                          key:
+                                            type: string
+                                          operator:
+                                            type: string
+                                          values:
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                    type: object
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  autoscaled:
+                    nullable: true
+                    type: boolean
+                  containerSecurityContext:
+                    nullable: true
+                    properties:
+                      allowPrivilegeEscalation:
+                        type: boolean
+                      appArmorProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      capabilities:
+                        properties:
+                          add:
+                            items:
+                              type: string
+                            type: array
+                          drop:
+                            items:
+                              type: string
+                            type: array
+                        type: object
+                      privileged:
+                        type: boolean
+                      procMount:
+                        type: string
+                      readOnlyRootFilesystem:
+                        type: boolean
+                      runAsGroup:
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        type: boolean
+                      runAsUser:
+                        format: int64
+                        type: integer
+                      seLinuxOptions:
+                        properties:
+                          level:
+                            type: string
+                          role:
+                            type: string
+                          type:
+                            type: string
+                          user:
+                            type: string
+                        type: object
+                      seccompProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      windowsOptions:
+                        properties:
+                          gmsaCredentialSpec:
+                            type: string
+                          gmsaCredentialSpecName:
+                            type: string
+                          hostProcess:
+                            type: boolean
+                          runAsUserName:
+                            type: string
+                        type: object
+                    type: object
+                  discovery:
+                    enum:
+                    - auto
+                    - cluster
+                    - "off"
+                    type: string
+                  env:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        value:
+                          type: string
+                        valueFrom:
+                          properties:
+                            configMapKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              properties:
+                                apiVersion:
+                                  type: string
+                                fieldPath:
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            resourceFieldRef:
+                              properties:
+                                containerName:
+                                  type: string
+                                divisor:
+                                  nullable: true
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              properties:
+                                key:
+                                  type: string
+                                name:
+                                  type: string
+                                optional:
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: "the operator sets the environment variables POD_NAME, RINGKV_TLS_DIR, RINGKV_INTERNAL_TLS_DIR, RINGKV_USERS_FILE and RINGKV_METRICS_ADDRESS itself: remove them from env"
+                      rule: >-
+                        self.all(variable, !(variable.name in ['POD_NAME', 'RINGKV_TLS_DIR',
+                        'RINGKV_INTERNAL_TLS_DIR', 'RINGKV_USERS_FILE', 'RINGKV_METRICS_ADDRESS']))
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  maxClients:
+                    format: int64
+                    maximum: 1000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  maxClientsBytes:
+                    maxLength: 32
+                    maximum: 1099511627776.0
+                    minimum: 33554432.0
+                    nullable: true
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 32Mi to 1Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('32Mi')) >= 0
+                        && n.compareTo(quantity('1Ti')) <= 0)
+                  metricsUserNames:
+                    nullable: true
+                    type: boolean
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  pipelineOrder:
+                    enum:
+                    - strict
+                    - per-key
+                    type: string
+                  priorityClassName:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  privateChannels:
+                    nullable: true
+                    type: boolean
+                  replicas:
+                    default: 2
+                    format: int32
+                    maximum: 100.0
+                    minimum: 1.0
+                    type: integer
+                  resources:
+                    nullable: true
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          x-kubernetes-int-or-string: true
+                        maxProperties: 16
+                        type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "a request exceeds its limit: lower resources.requests or raise resources.limits"
+                      rule: "!has(self.requests) || !has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self.requests) || !(kind in self.limits) || !isQuantity(string(self.requests[kind])) || !isQuantity(string(self.limits[kind])) || quantity(string(self.requests[kind])).compareTo(quantity(string(self.limits[kind]))) <= 0)"
+                  securityContext:
+                    nullable: true
+                    properties:
+                      appArmorProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      fsGroup:
+                        format: int64
+                        type: integer
+                      fsGroupChangePolicy:
+                        type: string
+                      runAsGroup:
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        type: boolean
+                      runAsUser:
+                        format: int64
+                        type: integer
+                      seLinuxChangePolicy:
+                        type: string
+                      seLinuxOptions:
+                        properties:
+                          level:
+                            type: string
+                          role:
+                            type: string
+                          type:
+                            type: string
+                          user:
+                            type: string
+                        type: object
+                      seccompProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      supplementalGroups:
+                        items:
+                          format: int64
+                          type: integer
+                        type: array
+                      supplementalGroupsPolicy:
+                        type: string
+                      sysctls:
+                        items:
+                          properties:
+                            name:
+                              type: string
+                            value:
+                              type: string
+                          required:
+                          - name
+                          - value
+                          type: object
+                        type: array
+                      windowsOptions:
+                        properties:
+                          gmsaCredentialSpec:
+                            type: string
+                          gmsaCredentialSpecName:
+                            type: string
+                          hostProcess:
+                            type: boolean
+                          runAsUserName:
+                            type: string
+                        type: object
+                    type: object
+                  service:
+                    default:
+                      type: ClusterIP
+                    properties:
+                      allocateLoadBalancerNodePorts:
+                        nullable: true
+                        type: boolean
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        maxProperties: 64
+                        type: object
+                        x-kubernetes-validations:
+                        - message: >-
+                            a key must consist of at most 63 letters, digits, hyphens, underscores and
+                            dots, with an optional prefix such as example.com/
+                          rule: >-
+                            self.all(key,
+                            key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                        - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                          rule: >-
+                            self.all(key,
+                            !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                      externalTrafficPolicy:
+                        enum:
+                        - Cluster
+                        - Local
+                        type: string
+                      httpNodePort:
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      labels:
+                        additionalProperties:
+                          maxLength: 63
+                          type: string
+                        maxProperties: 64
+                        type: object
+                        x-kubernetes-validations:
+                        - message: >-
+                            a key must consist of at most 63 letters, digits, hyphens, underscores and
+                            dots, with an optional prefix such as example.com/
+                          rule: >-
+                            self.all(key,
+                            key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                        - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                          rule: >-
+                            self.all(key,
+                            !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                        - message: >-
+                            a label value must be empty or consist of letters, digits, hyphens, underscores
+                            and dots, and start and end with a letter or digit
+                          rule: >-
+                            self.all(key,
+                            self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                      loadBalancerClass:
+                        maxLength: 317
+                        nullable: true
+                        type: string
+                      loadBalancerIP:
+                        maxLength: 45
+                        nullable: true
+                        type: string
+                      loadBalancerSourceRanges:
+                        items:
+                          maxLength: 63
+                          type: string
+                        maxItems: 128
+                        type: array
+                        x-kubernetes-validations:
+                        - message: each source range needs a prefix length, such as 10.0.0.0/8 or 192.0.2.7/32
+                          rule: self.all(cidr, cidr.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))
+                      nodePort:
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      publishHttp:
+                        nullable: true
+                        type: boolean
+                      trafficDistribution:
+                        maxLength: 63
+                        nullable: true
+                        type: string
+                      type:
+                        default: ClusterIP
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: "the settings of a load balancer need the type LoadBalancer: set it, or remove them"
+                      rule: >-
+                        self.type == 'LoadBalancer' || !(has(self.loadBalancerClass) ||
+                        has(self.loadBalancerIP) || has(self.allocateLoadBalancerNodePorts) ||
+                        has(self.loadBalancerSourceRanges) && self.loadBalancerSourceRanges.size() > 0)
+                    - message: >-
+                        nodePort, httpNodePort and externalTrafficPolicy need the type NodePort or
+                        LoadBalancer
+                      rule: >-
+                        self.type != 'ClusterIP' || !(has(self.nodePort) || has(self.httpNodePort) ||
+                        has(self.externalTrafficPolicy))
+                    - message: >-
+                        httpNodePort must differ from nodePort, and must be omitted if publishHttp is
+                        false
+                      rule: "!has(self.httpNodePort) || (!has(self.publishHttp) || self.publishHttp) && (!has(self.nodePort) || self.nodePort != self.httpNodePort)"
+                    - message: "Kubernetes cannot change the class of a load balancer: keep loadBalancerClass, or first set the type to ClusterIP, which gives up the external address"
+                      rule: >-
+                        self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' ||
+                        has(self.loadBalancerClass) == has(oldSelf.loadBalancerClass) && (!has(self.loadBalancerClass)
+                        || self.loadBalancerClass == oldSelf.loadBalancerClass)
+                  slowlogLogSlowerThan:
+                    format: int64
+                    minimum: -1.0
+                    nullable: true
+                    type: integer
+                  splitMultiKey:
+                    nullable: true
+                    type: boolean
+                  threads:
+                    format: int32
+                    maximum: 256.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  tolerations:
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
+                  topologySpreadConstraints:
+                    items:
+                      properties:
+                        labelSelector:
+                          properties:
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  operator:
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
+                        matchLabelKeys:
+                          items:
+                            type: string
+                          type: array
+                        maxSkew:
+                          format: int32
+                          type: integer
+                        minDomains:
+                          format: int32
+                          type: integer
+                        nodeAffinityPolicy:
+                          type: string
+                        nodeTaintsPolicy:
+                          type: string
+                        topologyKey:
+                          maxLength: 317
+                          type: string
+                        whenUnsatisfiable:
+                          maxLength: 63
+                          type: string
+                      required:
+                      - maxSkew
+                      - topologyKey
+                      - whenUnsatisfiable
+                      type: object
+                    maxItems: 8
+                    nullable: true
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a topology spread constraint needs a topologyKey such as
+                        topology.kubernetes.io/zone, a maxSkew of at least 1, and whenUnsatisfiable set to DoNotSchedule or
+                        ScheduleAnyway
+                      rule: >-
+                        self.all(c, c.topologyKey != '' && c.maxSkew >= 1 && c.whenUnsatisfiable in
+                        ['DoNotSchedule', 'ScheduleAnyway'])
+                    - message: "minDomains must be at least 1 and requires whenUnsatisfiable: DoNotSchedule"
+                      rule: >-
+                        self.all(c, !has(c.minDomains) || (c.minDomains >= 1 && c.whenUnsatisfiable ==
+                        'DoNotSchedule'))
+                    - message: nodeAffinityPolicy and nodeTaintsPolicy must be Honor or Ignore
+                      rule: >-
+                        self.all(c, (!has(c.nodeAffinityPolicy) || c.nodeAffinityPolicy in ['Honor',
+                        'Ignore']) && (!has(c.nodeTaintsPolicy) || c.nodeTaintsPolicy in ['Honor',
+                        'Ignore']))
+                    - message: "two topology spread constraints have the same topologyKey and whenUnsatisfiable: remove one"
+                      rule: >-
+                        self.all(c, self.exists_one(o, c.topologyKey == o.topologyKey &&
+                        c.whenUnsatisfiable == o.whenUnsatisfiable))
+                  volumeMounts:
+                    items:
+                      properties:
+                        mountPath:
+                          type: string
+                        mountPropagation:
+                          type: string
+                        name:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        recursiveReadOnly:
+                          type: string
+                        subPath:
+                          type: string
+                        subPathExpr:
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
+                  volumes:
+                    items:
+                      properties:
+                        configMap:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              type: array
+                            name:
+                              type: string
+                            optional:
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        csi:
+                          properties:
+                            driver:
+                              type: string
+                            fsType:
+                              type: string
+                            nodePublishSecretRef:
+                              properties:
+                                name:
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            readOnly:
+                              type: boolean
+                            volumeAttributes:
+                              additionalProperties:
+                                type: string
+                              type: object
+                          required:
+                          - driver
+                          type: object
+                        downwardAPI:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  fieldRef:
+                                    properties:
+                                      apiVersion:
+                                        type: string
+                                      fieldPath:
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                  resourceFieldRef:
+                                    properties:
+                                      containerName:
+                                        type: string
+                                      divisor:
+                                        nullable: true
+                                        x-kubernetes-int-or-string: true
+                                      resource:
+                                        type: string
+                                    required:
+                                    - resource
+                                    type: object
+                                required:
+                                - path
+                                type: object
+                              type: array
+                          type: object
+                        emptyDir:
+                          properties:
+                            medium:
+                              type: string
+                            sizeLimit:
+                              nullable: true
+                              x-kubernetes-int-or-string: true
+                          type: object
+                        name:
+                          type: string
+                        persistentVolumeClaim:
+                          properties:
+                            claimName:
+                              type: string
+                            readOnly:
+                              type: boolean
+                          required:
+                          - claimName
+                          type: object
+                        projected:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            sources:
+                              items:
+                                properties:
+                                  clusterTrustBundle:
+                                    properties:
+                                      labelSelector:
+                                        properties:
+                                          matchExpressions:
+                                            items:
+                                              properties:
+                                                key:
+                                                  type: string
+                                                operator:
+                                                  type: string
+                                                values:
+                                                  items:
+                                                    type: string
+                                                  type: array
+                                              required:
+                                              - key
+                                              - operator
+                                              type: object
+                                            type: array
+                                          matchLabels:
+                                            additionalProperties:
+                                              type: string
+                                            type: object
+                                        type: object
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                      path:
+                                        type: string
+                                      signerName:
+                                        type: string
+                                    required:
+                                    - path
+                                    type: object
+                                  configMap:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            key:
+                                              type: string
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                          required:
+                                          - key
+                                          - path
+                                          type: object
+                                        type: array
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                    required:
+                                    - name
+                                    type: object
+                                  downwardAPI:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            fieldRef:
+                                              properties:
+                                                apiVersion:
+                                                  type: string
+                                                fieldPath:
+                                                  type: string
+                                              required:
+                                              - fieldPath
+                                              type: object
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                            resourceFieldRef:
+                                              properties:
+                                                containerName:
+                                                  type: string
+                                                divisor:
+                                                  nullable: true
+                                                  x-kubernetes-int-or-string: true
+                                                resource:
+                                                  type: string
+                                              required:
+                                              - resource
+                                              type: object
+                                          required:
+                                          - path
+                                          type: object
+                                        type: array
+                                    type: object
+                                  secret:
+                                    properties:
+                                      items:
+                                        items:
+                                          properties:
+                                            key:
+                                              type: string
+                                            mode:
+                                              format: int32
+                                              type: integer
+                                            path:
+                                              type: string
+                                          required:
+                                          - key
+                                          - path
+                                          type: object
+                                        type: array
+                                      name:
+                                        type: string
+                                      optional:
+                                        type: boolean
+                                    required:
+                                    - name
+                                    type: object
+                                  serviceAccountToken:
+                                    properties:
+                                      audience:
+                                        type: string
+                                      expirationSeconds:
+                                        format: int64
+                                        type: integer
+                                      path:
+                                        type: string
+                                    required:
+                                    - path
+                                    type: object
+                                type: object
+                              type: array
+                          type: object
+                        secret:
+                          properties:
+                            defaultMode:
+                              format: int32
+                              type: integer
+                            items:
+                              items:
+                                properties:
+                                  key:
+                                    type: string
+                                  mode:
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              type: array
+                            optional:
+                              type: boolean
+                            secretName:
+                              type: string
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: "the volume names data, internal, auth, internal-tls, router-tls and router-users are reserved for the operator: choose another name"
+                      rule: >-
+                        self.all(volume, !(volume.name in ['data', 'internal', 'auth', 'internal-tls',
+                        'router-tls', 'router-users']))
+                type: object
+              storage:
+                default:
+                  size: 10Gi
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: "Kubernetes binds volumes with the annotations under pv.kubernetes.io/, volume.kubernetes.io/ and volume.beta.kubernetes.io/: remove them, and choose a class with storage.class"
+                      rule: >-
+                        self.all(key, !key.startsWith('pv.kubernetes.io/') &&
+                        !key.startsWith('volume.kubernetes.io/') && !key.startsWith('volume.beta.kubernetes.io/'))
+                  class:
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        storage.class must be the name of a StorageClass, as listed by kubectl get
+                        storageclass
+                      rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
+                      rule: >-
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  maxSize:
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: storage.maxSize must be a number with a unit suffix, such as 100Gi
+                      rule: isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i)?$')
+                  size:
+                    default: 10Gi
+                    maxLength: 32
+                    type: string
+                    x-kubernetes-validations:
+                    - message: storage.size must be a number with a unit suffix, such as 10Gi
+                      rule: isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i)?$')
+                    - message: "storage.size must be at least 64Mi, because a shard reserves space to compact and delete when its volume is full: use a larger size, such as 1Gi"
+                      rule: "!isQuantity(self) || quantity(self).compareTo(quantity('64Mi')) >= 0"
+                type: object
+                x-kubernetes-validations:
+                - message: "storage.maxSize is below storage.size: raise it, or remove it to stop automatic growth"
+                  rule: "!has(self.maxSize) || !isQuantity(self.maxSize) || !isQuantity(self.size) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0"
+              tls:
+                nullable: true
+                properties:
+                  clients:
+                    default: {}
+                    properties:
+                      allowClientCaRemoval:
+                        nullable: true
+                        type: boolean
+                      allowPlaintext:
+                        nullable: true
+                        type: boolean
+                      clientCaSecret:
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                      dnsNames:
+                        items:
+                          maxLength: 253
+                          type: string
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-validations:
+                        - message: >-
+                            each entry of dnsNames must be a lowercase host name or an IPv4 address,
+                            without a port, and must not end in .ringkv.internal
+                          rule: >-
+                            self.all(name, !name.endsWith('.ringkv.internal') &&
+                            name.matches('^([*][.])?[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$'))
+                      secretName:
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                    type: object
+                  internal:
+                    default: {}
+                    properties:
+                      secretName:
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
+                          rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                    type: object
+                  validityDays:
+                    default: 365
+                    format: int32
+                    maximum: 1095.0
+                    minimum: 1.0
+                    type: integer
+                type: object
+              virtualNodes:
+                default: 100
+                format: int32
+                maximum: 1000.0
+                minimum: 1.0
+                type: integer
+                x-kubernetes-validations:
+                - message: "virtualNodes is immutable because it determines which shard owns each key: keep the old value, or create a new KvCluster and copy the data"
+                  rule: self == oldSelf
+            type: object
+          status:
+            default:
+              observedGeneration: -1
+            nullable: true
+            properties:
+              attemptedMoves:
+                items:
+                  type: string
+                type: array
+              autoscalerResumeTime:
+                format: date-time
+                nullable: true
+                type: string
+              backup:
+                nullable: true
+                properties:
+                  archive:
+                    nullable: true
+                    properties:
+                      enabledTime:
+                        format: date-time
+                        type: string
+                      restorableTime:
+                        format: date-time
+                        nullable: true
+                        type: string
+                    required:
+                    - enabledTime
+                    type: object
+                  enabledTime:
+                    format: date-time
+                    type: string
+                  lastFailure:
+                    nullable: true
+                    properties:
+                      job:
+                        type: string
+                      message:
+                        type: string
+                      time:
+                        format: date-time
+                        type: string
+                    required:
+                    - job
+                    - message
+                    - time
+                    type: object
+                  lastSuccess:
+                    nullable: true
+                    properties:
+                      bytes:
+                        format: int64
+                        nullable: true
+                        type: integer
+                      id:
+                        nullable: true
+                        type: string
+                      job:
+                        type: string
+                      keys:
+                        format: int64
+                        nullable: true
+                        type: integer
+                      time:
+                        format: date-time
+                        type: string
+                      warning:
+                        nullable: true
+                        type: string
+                    required:
+                    - job
+                    - time
+                    type: object
+                required:
+                - enabledTime
+                type: object
+              balance:
+                nullable: true
+                properties:
+                  advised:
+                    default: false
+                    type: boolean
+                  completedRequest:
+                    nullable: true
+                    type: string
+                  oversizedSlots:
+                    default: []
+                    items:
+                      type: string
+                    type: array
+                type: object
+              clusterId:
+                nullable: true
+                type: string
+              colocatedDatabases:
+                items:
+                  properties:
+                    database:
+                      format: int32
+                      type: integer
+                    shard:
+                      nullable: true
+                      type: string
+                  required:
+                  - database
+                  type: object
+                type: array
+              conditions:
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              copies:
+                maxLength: 32
+                nullable: true
+                type: string
+              inSyncCopies:
+                format: int32
+                nullable: true
+                type: integer
+              observedGeneration:
+                format: int64
+                nullable: true
+                type: integer
+              operation:
+                nullable: true
+                properties:
+                  kind:
+                    type: string
+                  pod:
+                    nullable: true
+                    type: string
+                  startTime:
+                    format: date-time
+                    type: string
+                  waitingFor:
+                    type: string
+                required:
+                - kind
+                - startTime
+                - waitingFor
+                type: object
+              operatorNamespace:
+                nullable: true
+                type: string
+              operatorVersion:
+                nullable: true
+                type: string
+              pendingStorageClass:
+                nullable: true
+                type: string
+              phase:
+                nullable: true
+                type: string
+              ready:
+                nullable: true
+                type: string
+              readyReplicas:
+                default: 0
+                format: int32
+                type: integer
+              rebalance:
+                nullable: true
+                properties:
+                  bytesMoved:
+                    format: int64
+                    type: integer
+                  bytesTotal:
+                    format: int64
+                    type: integer
+                  from:
+                    format: int32
+                    type: integer
+                  handoffsOpen:
+                    format: int32
+                    type: integer
+                  keysMoved:
+                    format: int64
+                    type: integer
+                  keysTotal:
+                    format: int64
+                    type: integer
+                  progress:
+                    type: string
+                  to:
+                    format: int32
+                    type: integer
+                required:
+                - bytesMoved
+                - bytesTotal
+                - from
+                - handoffsOpen
+                - keysMoved
+                - keysTotal
+                - progress
+                - to
+                type: object
+              replicaRemoval:
+                nullable: true
+                properties:
+                  noticeSeconds:
+                    format: int32
+                    type: integer
+                  time:
+                    format: date-time
+                    type: string
+                required:
+                - noticeSeconds
+                - time
+                type: object
+              replicas:
+                default: 0
+                format: int32
+                type: integer
+              restore:
+                nullable: true
+                properties:
+                  bytes:
+                    format: int64
+                    nullable: true
+                    type: integer
+                  id:
+                    nullable: true
+                    type: string
+                  job:
+                    type: string
+                  keys:
+                    format: int64
+                    nullable: true
+                    type: integer
+                  time:
+                    format: date-time
+                    type: string
+                  warning:
+                    nullable: true
+                    type: string
+                required:
+                - job
+                - time
+                type: object
+              ring:
+                nullable: true
+                properties:
+                  format:
+                    type: integer
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              selector:
+                nullable: true
+                type: string
+              servers:
+                items:
+                  properties:
+                    copies:
+                      additionalProperties:
+                        type: string
+                      type: object
+                    error:
+                      nullable: true
+                      type: string
+                    incarnation:
+                      nullable: true
+                      type: string
+                    leader:
+                      nullable: true
+                      type: string
+                    name:
+                      type: string
+                    ready:
+                      type: boolean
+                    role:
+                      type: string
+                    share:
+                      type: string
+                  required:
+                  - name
+                  - ready
+                  - role
+                  - share
+                  type: object
+                type: array
+              tls:
+                nullable: true
+                properties:
+                  digest:
+                    type: string
+                  expiresAt:
+                    format: date-time
+                    nullable: true
+                    type: string
+                  mode:
+                    type: string
+                required:
+                - digest
+                - mode
+                type: object
+              version:
+                nullable: true
+                properties:
+                  current:
+                    type: string
+                  healthySeconds:
+                    format: int64
+                    type: integer
+                  image:
+                    type: string
+                  message:
+                    type: string
+                  oldestRelease:
+                    type: string
+                  pinned:
+                    type: boolean
+                  secondsLeft:
+                    format: int64
+                    nullable: true
+                    type: integer
+                  stage:
+                    type: string
+                required:
+                - current
+                - healthySeconds
+                - image
+                - message
+                - oldestRelease
+                - pinned
+                - stage
+                type: object
+              volumeReplacements:
+                items:
+                  properties:
+                    claim:
+                      type: string
+                    reason:
+                      type: string
+                    time:
+                      format: date-time
+                      type: string
+                  required:
+                  - claim
+                  - reason
+                  - time
+                  type: object
+                type: array
+              volumeSize:
+                maxLength: 32
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: KvCluster
+        type: object
+        x-kubernetes-validations:
+        - fieldPath: .metadata.name
+          message: >-
+            the name of a KvCluster is used for its Services, so it must have at most 40
+            characters, contain only lowercase letters, digits and hyphens, start with a
+            letter, and end with a letter or digit
+          rule: >-
+            self.metadata.name.size() <= 40 &&
+            self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
+        - fieldPath: .metadata.name
+          message: "the suffixes -nodes and -router are reserved for objects that the operator creates: choose another name"
+          rule: "!self.metadata.name.matches('-(nodes|router)$')"
+        - fieldPath: .spec.auth.existingSecret
+          message: "the Secrets <name>-auth and <name>-internal are managed by the operator: give your Secret another name, or omit existingSecret to have a password generated in <name>-auth"
+          rule: "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || !(self.spec.auth.existingSecret in [self.metadata.name + '-auth', self.metadata.name + '-internal'])"
+        - fieldPath: .spec
+          message: "the operator writes the Secrets <name>-internal-tls, <name>-router-tls, <name>-router-users, <name>-ca and <name>-ca-keys itself: give your Secret another name"
+          rule: "['-internal-tls', '-router-tls', '-router-users', '-ca', '-ca-keys'].all(suffix, (!has(self.spec.auth) || !has(self.spec.auth.usersSecret) || self.spec.auth.usersSecret != self.metadata.name + suffix) && (!has(self.spec.tls) || (!has(self.spec.tls.internal.secretName) || self.spec.tls.internal.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.secretName) || self.spec.tls.clients.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.clientCaSecret) || self.spec.tls.clients.clientCaSecret != self.metadata.name + suffix)))"
+        - fieldPath: .spec.allowAnonymous
+          message: "allowAnonymous lets anyone in, and auth requires a login: remove one of them"
+          rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
+        - fieldPath: .spec.auth
+          message: "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
+        - fieldPath: .spec.auth
+          message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
+          optionalOldSelf: true
+          rule: "has(self.spec.auth) || has(self.spec.allowAnonymous) && self.spec.allowAnonymous || oldSelf.hasValue() && !has(oldSelf.value().spec.auth) || !(has(self.status) && has(self.status.ring) && has(self.status.ring.format) ? self.status.ring.format < 17 : has(self.spec.clusterVersion) && self.spec.clusterVersion != '0.6')"
+        - fieldPath: .spec.clusterVersion
+          message: "quantities in byte fields, and restore without a location, need cluster version 0.6: write integers and restore.location, or raise or remove clusterVersion"
+          rule: "!(has(self.spec.clusterVersion) && self.spec.clusterVersion != '0.6' && (has(self.spec.maxValueBytes) && type(self.spec.maxValueBytes) == string || has(self.spec.node.cacheBytes) && type(self.spec.node.cacheBytes) == string || has(self.spec.router.maxClientsBytes) && type(self.spec.router.maxClientsBytes) == string || has(self.spec.rebalance.maxBytesPerSecond) && type(self.spec.rebalance.maxBytesPerSecond) == string || has(self.spec.eviction) && has(self.spec.eviction.maxBytes) && type(self.spec.eviction.maxBytes) == string || has(self.spec.limits) && has(self.spec.limits.databases) && self.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(self.spec.restore) && !has(self.spec.restore.location)))"
+        - fieldPath: .spec
+          message: "release 0.5.0 cannot read quantities in byte fields, or restore without a location: write integers and restore.location, or first finalize the upgrade with clusterVersion \"0.6\""
+          rule: "!(has(self.status) && has(self.status.ring) && has(self.status.ring.format) && self.status.ring.format < 17 && (has(self.spec.maxValueBytes) && type(self.spec.maxValueBytes) == string || has(self.spec.node.cacheBytes) && type(self.spec.node.cacheBytes) == string || has(self.spec.router.maxClientsBytes) && type(self.spec.router.maxClientsBytes) == string || has(self.spec.rebalance.maxBytesPerSecond) && type(self.spec.rebalance.maxBytesPerSecond) == string || has(self.spec.eviction) && has(self.spec.eviction.maxBytes) && type(self.spec.eviction.maxBytes) == string || has(self.spec.limits) && has(self.spec.limits.databases) && self.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(self.spec.restore) && !has(self.spec.restore.location))) || has(oldSelf.spec.maxValueBytes) && type(oldSelf.spec.maxValueBytes) == string || has(oldSelf.spec.node.cacheBytes) && type(oldSelf.spec.node.cacheBytes) == string || has(oldSelf.spec.router.maxClientsBytes) && type(oldSelf.spec.router.maxClientsBytes) == string || has(oldSelf.spec.rebalance.maxBytesPerSecond) && type(oldSelf.spec.rebalance.maxBytesPerSecond) == string || has(oldSelf.spec.eviction) && has(oldSelf.spec.eviction.maxBytes) && type(oldSelf.spec.eviction.maxBytes) == string || has(oldSelf.spec.limits) && has(oldSelf.spec.limits.databases) && oldSelf.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(oldSelf.spec.restore) && !has(oldSelf.spec.restore.location)"
+        - fieldPath: .spec.tls
+          message: "a NodePort or LoadBalancer Service would carry passwords and data outside Kubernetes unencrypted: set tls: {}, or set tls.clients.allowPlaintext to true to accept that"
+          optionalOldSelf: true
+          rule: >-
+            has(self.spec.tls) || self.spec.router.service.type == 'ClusterIP' ||
+            oldSelf.hasValue() && !has(oldSelf.value().spec.tls) &&
+            oldSelf.value().spec.router.service.type == self.spec.router.service.type
+        - fieldPath: .spec.tls
+          message: "adding tls would lock out the clients that still use plaintext: set tls.clients.allowPlaintext to true until they have moved, or to false to lock them out"
+          rule: >-
+            has(oldSelf.spec.tls) || !has(self.spec.tls) ||
+            has(self.spec.tls.clients.allowPlaintext)
+        - fieldPath: .spec.tls
+          message: "removing tls would lock out the clients that use it: first set tls.clients.allowPlaintext to true, and move them to plaintext"
+          rule: "!has(oldSelf.spec.tls) || has(self.spec.tls) || (has(oldSelf.spec.tls.clients.allowPlaintext) && oldSelf.spec.tls.clients.allowPlaintext)"
+        - fieldPath: .spec.tls.clients.clientCaSecret
+          message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
+          rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
+        - fieldPath: .spec.storage.class
+          message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
+          rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : self.spec.replicas >= 3 && has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
+        - fieldPath: .spec.rebalance.auto
+          message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"
+          rule: "!has(self.spec.rebalance.auto) || self.spec.placement != 'Classic'"
+        - fieldPath: .spec.replicas
+          message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"
+          rule: "!has(self.spec.copies) || self.spec.copies != 3 || self.spec.replicas >= 3"
+        - fieldPath: .spec.storage.size
+          message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"
+          rule: "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0"
+        - fieldPath: .spec.restore.location
+          message: "restore has no location, and there is no backup to take it from: set one of them"
+          rule: "!has(self.spec.restore) || has(self.spec.restore.location) || has(self.spec.backup)"
+    served: true
+    storage: true
+    subresources:
+      scale:
+        labelSelectorPath: .status.selector
+        specReplicasPath: .spec.replicas
+        statusReplicasPath: .status.replicas
+      status: {}
+  - additionalPrinterColumns:
+    - jsonPath: .spec.replicas
+      name: Servers
+      type: integer
+    - jsonPath: .status.ready
+      name: Ready
+      type: string
+    - jsonPath: .status.copies
+      name: Copies
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Available")].status
+      name: Available
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Degraded")].status
+      name: Degraded
+      type: string
+    - jsonPath: .status.phase
+      name: Status
+      type: string
+    - jsonPath: .status.rebalance.progress
+      name: Progress
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.ring.epoch
+      name: Epoch
+      priority: 1
+      type: integer
+    - jsonPath: .spec.router.replicas
+      name: Routers
+      priority: 1
+      type: integer
+    - jsonPath: .spec.storage.size
+      name: Storage
+      priority: 1
+      type: string
+    - jsonPath: .status.version.oldestRelease
+      name: Oldest release
+      priority: 1
+      type: string
+    - jsonPath: .status.backup.lastSuccess.time
+      name: Last backup
+      priority: 1
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Degraded")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
         description: A durable key-value store for Redis clients, sharded by consistent hashing.
         properties:
           metadata:
@@ -89,8 +4155,8 @@ spec:
                 properties:
                   allowRemoval:
                     description: |-
-                      Allows a later update to remove `auth`, which opens the cluster to anyone. Until then, the
-                      password is still required.
+                      Allows a later update to remove `auth`, although it names Secrets. Their password and users
+                      then stop working, and the generated password applies.
                     nullable: true
                     type: boolean
                   connectionSecrets:
@@ -164,9 +4230,8 @@ spec:
                     x-kubernetes-validations:
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                   caSecret:
                     description: Name of a Secret that holds the storage's CA certificate under the key `ca.crt`.
                     maxLength: 253
@@ -254,9 +4319,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: >-
                         a label value must be empty or consist of letters, digits, hyphens, underscores
                         and dots, and start and end with a letter or digit
@@ -266,7 +4330,8 @@ spec:
                   location:
                     description: |-
                       Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
-                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`. `restore` may
+                      omit it to use the storage of `backup`.
                     maxLength: 1024
                     type: string
                     x-kubernetes-validations:
@@ -333,6 +4398,8 @@ spec:
                         x-kubernetes-validations:
                         - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                       requests:
                         additionalProperties:
                           maxLength: 32
@@ -343,6 +4410,8 @@ spec:
                         x-kubernetes-validations:
                         - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                     type: object
                   schedule:
                     description: |-
@@ -378,6 +4447,14 @@ spec:
                     description: The time zone of the schedule, such as `Europe/Berlin`.
                     maxLength: 64
                     type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        backup.timeZone must be a name from the IANA time zone database, such as
+                        Europe/Berlin
+                      optionalOldSelf: true
+                      rule: >-
+                        oldSelf.hasValue() && oldSelf.value() == self || self.matches('^[A-Z]') && self
+                        != 'Local' && timestamp(0).getHours(self) >= 0
                   tolerations:
                     description: Tolerations for the Job's pods, in addition to those of the routers.
                     items:
@@ -417,18 +4494,16 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
-                required:
-                - location
                 type: object
                 x-kubernetes-validations:
+                - message: backup needs a location, such as s3://bucket/prefix
+                  rule: has(self.location)
                 - message: backup needs a schedule, such as 0 3 * * *, or continuous set to true
                   rule: has(self.schedule) || has(self.continuous) && self.continuous
                 - message: volumeClaim must be set if location is a directory, and only then
-                  rule: "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/')"
+                  rule: "!has(self.location) || (has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/'))"
                 - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
-                  rule: >-
-                    has(self.credentialsSecret) || has(self.serviceAccountName) ||
-                    !self.location.matches('^(s3|gs|az)://')
+                  rule: "!has(self.location) || has(self.credentialsSecret) || has(self.serviceAccountName) || !self.location.matches('^(s3|gs|az)://')"
               clusterVersion:
                 description: |-
                   Pins the cluster version, which decides the stored formats. With "0.5", you can roll back to
@@ -519,13 +4594,19 @@ spec:
                       rule: self.all(one, self.exists_one(other, other.database == one.database))
                   maxBytes:
                     description: |-
-                      The size of each shard's data, in all databases, that eviction keeps it below, in bytes (an
-                      integer, not a quantity). Defaults to about half of the space that the shard can use.
-                    format: int64
+                      The size of each shard's data, in all databases, that eviction keeps it below, such as
+                      `10Gi`. Defaults to about half of the space that the shard can use.
+                    maxLength: 32
                     maximum: 1125899906842624.0
                     minimum: 1048576.0
                     nullable: true
-                    type: integer
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                        && n.compareTo(quantity('1024Ti')) <= 0)
                 type: object
               hashTags:
                 default: false
@@ -597,13 +4678,14 @@ spec:
                           minimum: 0.0
                           type: integer
                         maxBytes:
-                          description: |-
-                            Maximum size of its keys and values in the whole cluster, without replicas, in bytes (an
-                            integer, not a quantity).
-                          format: int64
+                          description: >-
+                            Maximum size of its keys and values in the whole cluster, without replicas,
+                            such as `10Gi`.
+                          maxLength: 32
                           maximum: 1125899906842624.0
                           minimum: 1048576.0
-                          type: integer
+                          pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                          x-kubernetes-int-or-string: true
                       required:
                       - database
                       - maxBytes
@@ -613,6 +4695,11 @@ spec:
                     x-kubernetes-list-map-keys:
                     - database
                     x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: maxBytes must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: "[0, 1, 2, 3, 4, 5, 6, 7].all(i, i >= self.size() || type(self[i].maxBytes) == int || [quantity(self[i].maxBytes)].all(n, n.compareTo(quantity('1Mi')) >= 0 && n.compareTo(quantity('1024Ti')) <= 0))"
+                    - message: maxBytes must be a number of bytes or a quantity, from 1Mi to 1024Ti
+                      rule: "[8, 9, 10, 11, 12, 13, 14, 15].all(i, i >= self.size() || type(self[i].maxBytes) == int || [quantity(self[i].maxBytes)].all(n, n.compareTo(quantity('1Mi')) >= 0 && n.compareTo(quantity('1024Ti')) <= 0))"
                   maxUserClients:
                     description: |-
                       Maximum number of connections to each router, for each user who is neither an admin nor
@@ -650,13 +4737,19 @@ spec:
                 type: object
               maxValueBytes:
                 description: |-
-                  Maximum size of a value, in bytes (an integer, not a quantity). If unset, it is between 16
-                  and 64 MiB, as the memory of the pods allows. A change restarts all pods.
-                format: int64
+                  Maximum size of a value, such as `32Mi`. If unset, it is between 16 and 64 MiB,
+                  as the memory of the pods allows. A change restarts all pods.
+                maxLength: 32
                 maximum: 267386880.0
                 minimum: 1048576.0
                 nullable: true
-                type: integer
+                pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                x-kubernetes-int-or-string: true
+                x-kubernetes-validations:
+                - message: must be a number of bytes or a quantity, from 1Mi to 255Mi
+                  rule: >-
+                    type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                    && n.compareTo(quantity('255Mi')) <= 0)
               networkPolicy:
                 description: |-
                   Who may connect to the pods. If unset, the namespace's own network policies decide who may
@@ -1230,19 +5323,23 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                   cacheBytes:
                     description: |-
-                      Size of each shard's read cache, in bytes (an integer, not a quantity).
-                      Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
-                      without a limit.
-                    format: int64
+                      Size of each shard's read cache, such as `256Mi`. Defaults to at most a quarter of the
+                      shard's share of the memory limit, or to 32 MiB without a limit.
+                    maxLength: 32
                     maximum: 1099511627776.0
                     minimum: 1048576.0
                     nullable: true
-                    type: integer
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1Mi to 1Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1Mi')) >= 0
+                        && n.compareTo(quantity('1Ti')) <= 0)
                   containerSecurityContext:
                     description: |-
                       Overrides for the container's security context. By default, the container has no
@@ -1404,9 +5501,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: >-
                         a label value must be empty or consist of letters, digits, hyphens, underscores
                         and dots, and start and end with a letter or digit
@@ -1423,6 +5519,12 @@ spec:
                     minimum: 200.0
                     nullable: true
                     type: integer
+                  leases:
+                    description: |-
+                      Whether a leader serves reads under its lease. Defaults to true. Set it to false if a node's
+                      clock can stop, as in a paused virtual machine. Every command then waits for a quorum.
+                    nullable: true
+                    type: boolean
                   maxClients:
                     description: |-
                       Maximum number of concurrent connections per shard. Defaults to 10000. Each router opens up
@@ -2041,7 +6143,7 @@ spec:
                 properties:
                   whenDeleted:
                     default: Retain
-                    description: Applies to all PVCs when the KvCluster is deleted.
+                    description: Applies to all PVCs and the generated credentials when the KvCluster is deleted.
                     enum:
                     - Retain
                     - Delete
@@ -2049,7 +6151,7 @@ spec:
                   whenReplaced:
                     default: Delete
                     description: |-
-                      Applies if `copies` is 3 and a volume is lost, is unreachable, pins two replicas of a shard
+                      Applies if a replicated volume is lost, is unreachable, pins two replicas of a shard
                       to one node, or has an earlier storage class. With Retain, the operator never deletes the
                       PVC and leaves that to you.
                     enum:
@@ -2124,11 +6226,19 @@ spec:
                   maxBytesPerSecond:
                     description: |-
                       Limit on the bytes per second that each shard sends in handoffs and snapshot transfers
-                      combined. If unset, data moves at full speed, with pauses while clients are being served.
-                    format: int64
+                      combined, such as `50Mi`. If unset, data moves at full speed, with pauses while clients are
+                      being served.
+                    maxLength: 32
+                    maximum: 1125899906842624.0
                     minimum: 1024.0
                     nullable: true
-                    type: integer
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 1024 to 1024Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('1024')) >= 0
+                        && n.compareTo(quantity('1024Ti')) <= 0)
                   parallelHandoffs:
                     default: 8
                     description: Maximum number of concurrent handoffs in the cluster.
@@ -2141,8 +6251,8 @@ spec:
                 default: 600
                 description: |-
                   How long a storage pod may be unreachable before its replicas are rebuilt on other pods. The
-                  status also announces the deletion of a PVC this long in advance. Applies only if `copies`
-                  is 3.
+                  status also announces the deletion of a PVC this long in advance. Applies only to a
+                  replicated cluster.
                 format: int32
                 minimum: 10.0
                 type: integer
@@ -2158,7 +6268,8 @@ spec:
               restore:
                 description: |-
                   Fills a new cluster from a backup before it serves clients. It is ignored if the cluster
-                  already exists or adopts retained volumes, so it can stay in the manifest.
+                  already exists or adopts retained volumes, so it can stay in the manifest. Without a
+                  `location`, it uses the storage, credentials and key of `backup`.
                 nullable: true
                 properties:
                   annotations:
@@ -2170,9 +6281,8 @@ spec:
                     x-kubernetes-validations:
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                   at:
                     description: |-
                       The moment to restore from a continuous backup, instead of `id`: a time with a zone, such as
@@ -2277,9 +6387,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: >-
                         a label value must be empty or consist of letters, digits, hyphens, underscores
                         and dots, and start and end with a letter or digit
@@ -2289,7 +6398,8 @@ spec:
                   location:
                     description: |-
                       Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
-                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`.
+                      `az://container/prefix`, or a directory on `volumeClaim`, such as `/demo`. `restore` may
+                      omit it to use the storage of `backup`.
                     maxLength: 1024
                     type: string
                     x-kubernetes-validations:
@@ -2348,6 +6458,8 @@ spec:
                         x-kubernetes-validations:
                         - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                       requests:
                         additionalProperties:
                           maxLength: 32
@@ -2358,6 +6470,8 @@ spec:
                         x-kubernetes-validations:
                         - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
                           rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
+                        - message: "memory must be at least 32Mi; check the suffix: 512Mi is 512 mebibytes, 512 is 512 bytes, and 512m is half a byte"
+                          rule: "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('32Mi')) >= 0"
                     type: object
                   scratchSize:
                     description: |-
@@ -2419,16 +6533,17 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
-                required:
-                - location
                 type: object
                 x-kubernetes-validations:
                 - message: volumeClaim must be set if location is a directory, and only then
-                  rule: "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/')"
+                  rule: "!has(self.location) || (has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/'))"
                 - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
+                  rule: "!has(self.location) || has(self.credentialsSecret) || has(self.serviceAccountName) || !self.location.matches('^(s3|gs|az)://')"
+                - message: "without a location, restore uses the Secrets, serviceAccountName and volumeClaim of backup: remove its own, or set restore.location"
                   rule: >-
-                    has(self.credentialsSecret) || has(self.serviceAccountName) ||
-                    !self.location.matches('^(s3|gs|az)://')
+                    has(self.location) || !(has(self.credentialsSecret) ||
+                    has(self.serviceAccountName) || has(self.encryptionKeySecret) || has(self.caSecret) ||
+                    has(self.volumeClaim))
                 - message: "restore.id and restore.at both select what to restore: remove one of them"
                   rule: "!has(self.at) || !has(self.id) || self.id == 'latest'"
               router:
@@ -2843,9 +6958,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                   autoscaled:
                     description: |-
                       Leaves the size of the Deployment `<cluster>-router` to an autoscaler. `replicas` then
@@ -3023,9 +7137,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: >-
                         a label value must be empty or consist of letters, digits, hyphens, underscores
                         and dots, and start and end with a letter or digit
@@ -3041,13 +7154,19 @@ spec:
                     type: integer
                   maxClientsBytes:
                     description: |-
-                      Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
-                      quantity). Defaults to half of the router's memory limit, up to 1 GiB.
-                    format: int64
+                      Memory limit per router for pending commands and unread replies, such as `512Mi`.
+                      Defaults to half of the router's memory limit, up to 1 GiB.
+                    maxLength: 32
                     maximum: 1099511627776.0
                     minimum: 33554432.0
                     nullable: true
-                    type: integer
+                    pattern: ^[0-9]+([.][0-9]{1,9})?([kMGTP]|[KMGTP]i)?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a number of bytes or a quantity, from 32Mi to 1Ti
+                      rule: >-
+                        type(self) == int || [quantity(self)].all(n, n.compareTo(quantity('32Mi')) >= 0
+                        && n.compareTo(quantity('1Ti')) <= 0)
                   metricsUserNames:
                     description: >-
                       Export figures for each user on /metrics, which shows their names without a
@@ -3245,9 +7364,8 @@ spec:
                             key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                         - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                           rule: >-
-                            self.all(key, !key.startsWith('ringkv.dev/') &&
-                            !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                            'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                            self.all(key,
+                            !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                       externalTrafficPolicy:
                         description: |-
                           With Local, a node passes external connections only to its own routers, which preserves the
@@ -3279,9 +7397,8 @@ spec:
                             key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                         - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                           rule: >-
-                            self.all(key, !key.startsWith('ringkv.dev/') &&
-                            !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                            'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                            self.all(key,
+                            !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                         - message: >-
                             a label value must be empty or consist of letters, digits, hyphens, underscores
                             and dots, and start and end with a letter or digit
@@ -3833,17 +7950,16 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: "Kubernetes binds volumes with the annotations under pv.kubernetes.io/, volume.kubernetes.io/ and volume.beta.kubernetes.io/: remove them, and choose a class with storage.class"
                       rule: >-
                         self.all(key, !key.startsWith('pv.kubernetes.io/') &&
                         !key.startsWith('volume.kubernetes.io/') && !key.startsWith('volume.beta.kubernetes.io/'))
                   class:
                     description: |-
-                      Name of the StorageClass. If unset, the default class is used. It can be changed only if
-                      `copies` is 3, and the operator then replaces the volumes one at a time. Removing it
+                      Name of the StorageClass. If unset, the default class is used. It can be changed only in a
+                      replicated cluster, and the operator then replaces the volumes one at a time. Removing it
                       replaces none.
                     maxLength: 253
                     nullable: true
@@ -3869,9 +7985,8 @@ spec:
                         key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
-                        self.all(key, !key.startsWith('ringkv.dev/') &&
-                        !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
-                        'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                        self.all(key,
+                        !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
                     - message: >-
                         a label value must be empty or consist of letters, digits, hyphens, underscores
                         and dots, and start and end with a letter or digit
@@ -4224,6 +8339,31 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              operation:
+                description: The work in progress, if any.
+                nullable: true
+                properties:
+                  kind:
+                    description: The kind of work, such as `Scale`, `UpdatePods`, `Drain` or `ReplaceVolume`.
+                    type: string
+                  pod:
+                    description: >-
+                      The storage pod that is being replaced in an orderly way. No other is restarted
+                      meanwhile.
+                    nullable: true
+                    type: string
+                  startTime:
+                    description: When the work, or the replacement of that pod, began.
+                    format: date-time
+                    type: string
+                  waitingFor:
+                    description: "Text for people: what the work is waiting for."
+                    type: string
+                required:
+                - kind
+                - startTime
+                - waitingFor
+                type: object
               operatorNamespace:
                 description: >-
                   The namespace of the operator that manages the cluster. Other operators leave
@@ -4299,6 +8439,22 @@ spec:
                 - keysTotal
                 - progress
                 - to
+                type: object
+              replicaRemoval:
+                description: "The deletion of replicas that `copies: 1` will cause, unless it is set back to 3."
+                nullable: true
+                properties:
+                  noticeSeconds:
+                    description: The value of `replaceAfterSeconds`. Changing it restarts the notice.
+                    format: int32
+                    type: integer
+                  time:
+                    description: The earliest time of the deletion.
+                    format: date-time
+                    type: string
+                required:
+                - noticeSeconds
+                - time
                 type: object
               replicas:
                 default: 0
@@ -4527,9 +8683,29 @@ spec:
         - fieldPath: .spec
           message: "the operator writes the Secrets <name>-internal-tls, <name>-router-tls, <name>-router-users, <name>-ca and <name>-ca-keys itself: give your Secret another name"
           rule: "['-internal-tls', '-router-tls', '-router-users', '-ca', '-ca-keys'].all(suffix, (!has(self.spec.auth) || !has(self.spec.auth.usersSecret) || self.spec.auth.usersSecret != self.metadata.name + suffix) && (!has(self.spec.tls) || (!has(self.spec.tls.internal.secretName) || self.spec.tls.internal.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.secretName) || self.spec.tls.clients.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.clientCaSecret) || self.spec.tls.clients.clientCaSecret != self.metadata.name + suffix)))"
+        - fieldPath: .spec.allowAnonymous
+          message: "allowAnonymous lets anyone in, and auth requires a login: remove one of them"
+          rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
         - fieldPath: .spec.auth
-          message: "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
-          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
+          message: "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
+        - fieldPath: .spec.auth
+          message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
+          optionalOldSelf: true
+          rule: "has(self.spec.auth) || has(self.spec.allowAnonymous) && self.spec.allowAnonymous || oldSelf.hasValue() && !has(oldSelf.value().spec.auth) || !(has(self.status) && has(self.status.ring) && has(self.status.ring.format) ? self.status.ring.format < 17 : has(self.spec.clusterVersion) && self.spec.clusterVersion != '0.6')"
+        - fieldPath: .spec.clusterVersion
+          message: "quantities in byte fields, and restore without a location, need cluster version 0.6: write integers and restore.location, or raise or remove clusterVersion"
+          rule: "!(has(self.spec.clusterVersion) && self.spec.clusterVersion != '0.6' && (has(self.spec.maxValueBytes) && type(self.spec.maxValueBytes) == string || has(self.spec.node.cacheBytes) && type(self.spec.node.cacheBytes) == string || has(self.spec.router.maxClientsBytes) && type(self.spec.router.maxClientsBytes) == string || has(self.spec.rebalance.maxBytesPerSecond) && type(self.spec.rebalance.maxBytesPerSecond) == string || has(self.spec.eviction) && has(self.spec.eviction.maxBytes) && type(self.spec.eviction.maxBytes) == string || has(self.spec.limits) && has(self.spec.limits.databases) && self.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(self.spec.restore) && !has(self.spec.restore.location)))"
+        - fieldPath: .spec
+          message: "release 0.5.0 cannot read quantities in byte fields, or restore without a location: write integers and restore.location, or first finalize the upgrade with clusterVersion \"0.6\""
+          rule: "!(has(self.status) && has(self.status.ring) && has(self.status.ring.format) && self.status.ring.format < 17 && (has(self.spec.maxValueBytes) && type(self.spec.maxValueBytes) == string || has(self.spec.node.cacheBytes) && type(self.spec.node.cacheBytes) == string || has(self.spec.router.maxClientsBytes) && type(self.spec.router.maxClientsBytes) == string || has(self.spec.rebalance.maxBytesPerSecond) && type(self.spec.rebalance.maxBytesPerSecond) == string || has(self.spec.eviction) && has(self.spec.eviction.maxBytes) && type(self.spec.eviction.maxBytes) == string || has(self.spec.limits) && has(self.spec.limits.databases) && self.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(self.spec.restore) && !has(self.spec.restore.location))) || has(oldSelf.spec.maxValueBytes) && type(oldSelf.spec.maxValueBytes) == string || has(oldSelf.spec.node.cacheBytes) && type(oldSelf.spec.node.cacheBytes) == string || has(oldSelf.spec.router.maxClientsBytes) && type(oldSelf.spec.router.maxClientsBytes) == string || has(oldSelf.spec.rebalance.maxBytesPerSecond) && type(oldSelf.spec.rebalance.maxBytesPerSecond) == string || has(oldSelf.spec.eviction) && has(oldSelf.spec.eviction.maxBytes) && type(oldSelf.spec.eviction.maxBytes) == string || has(oldSelf.spec.limits) && has(oldSelf.spec.limits.databases) && oldSelf.spec.limits.databases.exists(d, type(d.maxBytes) == string) || has(oldSelf.spec.restore) && !has(oldSelf.spec.restore.location)"
+        - fieldPath: .spec.tls
+          message: "a NodePort or LoadBalancer Service would carry passwords and data outside Kubernetes unencrypted: set tls: {}, or set tls.clients.allowPlaintext to true to accept that"
+          optionalOldSelf: true
+          rule: >-
+            has(self.spec.tls) || self.spec.router.service.type == 'ClusterIP' ||
+            oldSelf.hasValue() && !has(oldSelf.value().spec.tls) &&
+            oldSelf.value().spec.router.service.type == self.spec.router.service.type
         - fieldPath: .spec.tls
           message: "adding tls would lock out the clients that still use plaintext: set tls.clients.allowPlaintext to true until they have moved, or to false to lock them out"
           rule: >-
@@ -4543,7 +8719,7 @@ spec:
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
         - fieldPath: .spec.storage.class
           message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
-          rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
+          rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : self.spec.replicas >= 3 && has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
         - fieldPath: .spec.rebalance.auto
           message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"
           rule: "!has(self.spec.rebalance.auto) || self.spec.placement != 'Classic'"
@@ -4553,14 +8729,11 @@ spec:
         - fieldPath: .spec.storage.size
           message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0"
-        - fieldPath: .spec.replicas
-          message: "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 or more, or set copies to 1"
-          rule: >-
-            has(self.spec.copies) || self.spec.replicas >= 3 || self.spec.replicas ==
-            oldSelf.spec.replicas || !has(self.status) || !has(self.status.copies) ||
-            !self.status.copies.endsWith('/3')
+        - fieldPath: .spec.restore.location
+          message: "restore has no location, and there is no backup to take it from: set one of them"
+          rule: "!has(self.spec.restore) || has(self.spec.restore.location) || has(self.spec.backup)"
     served: true
-    storage: true
+    storage: false
     subresources:
       scale:
         labelSelectorPath: .status.selector
