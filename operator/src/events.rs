@@ -13,10 +13,10 @@ use kube::runtime::events::{Event, EventType};
 use rebalance::UpgradeStage;
 use shard_api::LeaderChangeCause;
 
+use crate::factor;
 use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
 use crate::quantity::from_bytes;
-use crate::replicas::factor;
 use crate::upgrade::stage_of;
 use crate::validate::ValidCluster;
 

@@ -9,6 +9,7 @@ mod config;
 mod coordinator;
 mod error;
 mod events;
+mod factor;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod hibernation;

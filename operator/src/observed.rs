@@ -36,10 +36,10 @@ pub(crate) use self::peers::{Activity, Peer};
 pub(crate) use self::replication::{ObservedGroup, ObservedReplication};
 pub(crate) use self::rollout::{ObservedRollout, is_rolled_out};
 pub(crate) use self::volumes::{KeepReason, ObservedVolume, ReplacementCause, VolumeDecision};
+use crate::factor::FactorDelay;
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
 use crate::quota::Demand;
-use crate::replicas::factor::FactorDelay;
 use crate::verdict::Verdict;
 
 /// The annotation on the PVC of a retired shard, which has left the ring and holds no data.

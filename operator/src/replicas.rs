@@ -3,7 +3,6 @@
 //! [`hosting`] talks to the storage pods, and [`infrastructure`] watches their nodes and volumes.
 //! The other modules are pure, and decide from what those two have observed.
 
-pub(crate) mod factor;
 mod groups;
 pub(crate) mod healing;
 pub(crate) mod hosting;

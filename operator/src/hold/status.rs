@@ -185,8 +185,8 @@ pub(super) fn refusal(cluster: &ValidCluster, pin: ClusterVersion) -> String {
 /// Explains why a cluster that has no pods yet needs a stated login with this pin.
 pub(super) fn unstated_login(cluster: &ValidCluster, pin: ClusterVersion) -> String {
     format!(
-        "spec.clusterVersion is \"{pin}\", so an earlier operator could take over, and would remove \
-         the default password. State it with `{}`, or set spec.allowAnonymous to true",
+        "spec.clusterVersion is \"{pin}\", so an earlier operator could take over, and would \
+         remove the default password. State it with `{}`, or set spec.allowAnonymous to true",
         merge_command(cluster, &json!({ "auth": {} })),
     )
 }

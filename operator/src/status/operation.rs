@@ -6,7 +6,7 @@ use rebalance::{ClusterState, Rebalance, ShardRole, UpgradeStage};
 use super::routine::MAX_ROUTINE_SECONDS;
 use super::{Reporter, progress, to_i32};
 use crate::condition::{ConditionState, truncated};
-use crate::replicas::factor::FactorDelay;
+use crate::factor::FactorDelay;
 
 /// A ready cluster stays ready during a change of voters that is no longer than this.
 const MAX_QUIET_SECONDS: i64 = 30;

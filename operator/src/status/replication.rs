@@ -8,8 +8,8 @@ use shard_api::SyncState;
 
 use super::{Reporter, joined};
 use crate::condition::ConditionState;
+use crate::factor::FactorDelay;
 use crate::observed::{NodeHealth, ObservedGroup, ObservedNode, ZONE};
-use crate::replicas::factor::FactorDelay;
 use crate::view::View;
 
 /// Progress is rounded down to a multiple of this, since each change writes the status.

@@ -16,11 +16,11 @@ use tokio::net::TcpListener;
 use crate::api::{Api, namespaced_path, text};
 use crate::auditor::VolumeFault;
 use crate::data::{Data, retry_timeout};
-use crate::drills::secret;
 use crate::kubelet::Kubelet;
 use crate::lock;
 use crate::process::Operator;
 use crate::proxy::Proxy;
+use crate::secrets::secret;
 use crate::workflow::{Case, Change, ClusterState, REPLACE_AFTER};
 
 /// The name of the cluster under test, in every namespace.
@@ -231,7 +231,8 @@ impl Bench {
 
     /// The generated password, which the shards accept too.
     async fn access(&self) -> anyhow::Result<Access> {
-        let [password] = secret(self, &format!("{CLUSTER}-auth"), ["password"]).await?;
+        let [password] =
+            secret(&self.api, &self.namespace, &format!("{CLUSTER}-auth"), ["password"]).await?;
         Ok(Access { tls: None, password: Some(password) })
     }
 

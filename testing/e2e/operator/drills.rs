@@ -24,7 +24,6 @@ use anyhow::ensure;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
-pub(crate) use self::clients::secret;
 use self::deletion::Restart;
 use self::installation::Installation;
 use self::profile::Profile;

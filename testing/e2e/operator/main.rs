@@ -26,6 +26,7 @@ mod router;
 mod run;
 mod scale;
 mod scenarios;
+mod secrets;
 mod shard;
 mod task;
 mod workflow;

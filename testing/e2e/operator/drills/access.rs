@@ -6,10 +6,11 @@ use anyhow::ensure;
 use e2e::resp::Client;
 use e2e::transport::Tls;
 
-use super::clients::{Clients, mutual_tls, router_address, secret};
+use super::clients::{Clients, mutual_tls, router_address};
 use super::profile::{READER_LOGIN, WRITER_LOGIN};
 use crate::bench::{Bench, CLUSTER};
 use crate::data::{REPLICA_PORT, RESP_PORT};
+use crate::secrets::secret;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -69,7 +70,8 @@ pub(super) fn require_reasons(refusals: &[String]) -> anyhow::Result<()> {
 /// The TLS settings with which the pods connect to each other.
 pub(super) async fn internal_tls(bench: &Bench) -> anyhow::Result<Tls> {
     let name = format!("{CLUSTER}-internal-tls");
-    let files = secret(bench, &name, ["ca.crt", "tls.crt", "tls.key"]).await?;
+    let files =
+        secret(&bench.api, &bench.namespace, &name, ["ca.crt", "tls.crt", "tls.key"]).await?;
     mutual_tls(&tls::internal_name(CLUSTER, &bench.namespace), &files)
 }
 

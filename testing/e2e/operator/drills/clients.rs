@@ -4,15 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use e2e::resp::{Client, frame};
 use e2e::transport::Tls;
 
 use super::profile::{CLIENT_SECRET, Profile, WRITER_LOGIN};
-use crate::api::{namespaced_path, text};
 use crate::bench::{Bench, CLUSTER};
 use crate::lock;
+use crate::secrets::secret;
 
 const ROUTER_PORT: u16 = 6379;
 /// The pause between two writes, and before a client reconnects.
@@ -29,9 +27,12 @@ pub(super) struct Credentials {
 
 impl Credentials {
     pub(super) async fn read(bench: &Bench, profile: Profile) -> anyhow::Result<Self> {
-        let [password] = secret(bench, &profile.password_secret(), ["password"]).await?;
-        let [ca] = secret(bench, &format!("{CLUSTER}-ca"), ["ca.crt"]).await?;
-        let [certificate, key] = secret(bench, CLIENT_SECRET, ["tls.crt", "tls.key"]).await?;
+        let [password] =
+            secret(&bench.api, &bench.namespace, &profile.password_secret(), ["password"]).await?;
+        let [ca] =
+            secret(&bench.api, &bench.namespace, &format!("{CLUSTER}-ca"), ["ca.crt"]).await?;
+        let [certificate, key] =
+            secret(&bench.api, &bench.namespace, CLIENT_SECRET, ["tls.crt", "tls.key"]).await?;
         let tls = mutual_tls("localhost", &[ca.clone(), certificate, key])?;
         Ok(Self { password, tls, without_certificate: Tls::trusting(&ca)? })
     }
@@ -127,19 +128,4 @@ pub(super) fn mutual_tls(
     let identity = (certificate.as_bytes(), key.as_bytes());
     let config = tls::client_config(Some(ca.as_bytes()), Some(identity))?;
     Ok(Tls { config, server_name: server.to_owned() })
-}
-
-/// Reads these keys of a Secret.
-pub(crate) async fn secret<const N: usize>(
-    bench: &Bench,
-    name: &str,
-    keys: [&str; N],
-) -> anyhow::Result<[String; N]> {
-    let secret = bench.api.get(&namespaced_path(&bench.namespace, "secrets", name)).await?;
-    let mut values = keys.map(|key| text(&secret["data"][key]));
-    for value in &mut values {
-        ensure!(!value.is_empty(), "Secret {name} lacks one of the keys {keys:?}");
-        *value = String::from_utf8(BASE64.decode(value.as_bytes())?)?;
-    }
-    Ok(values)
 }

@@ -4,9 +4,10 @@ use anyhow::ensure;
 use e2e::http;
 
 use super::access::internal_tls;
-use super::clients::secret;
+
 use super::installation::{Installation, until};
 use crate::bench::CLUSTER;
+use crate::secrets::secret;
 use crate::{lock, router, shard};
 
 /// No pod may restart and no write may fail. Afterwards, every pod accepts only the new token.
@@ -14,7 +15,7 @@ pub(super) async fn rotate_token(it: &Installation) -> anyhow::Result<()> {
     let bench = &it.bench;
     let name = format!("{CLUSTER}-internal");
     let pods = it.pod_uids(&["node", "router"]).await?;
-    let [old] = secret(bench, &name, ["token"]).await?;
+    let [old] = secret(&bench.api, &bench.namespace, &name, ["token"]).await?;
     it.annotate("ringkv.dev/rotate-token", "1").await?;
     until("the event TokenRotated is published", async || {
         let events = it.list("events").await?;
@@ -23,7 +24,7 @@ pub(super) async fn rotate_token(it: &Installation) -> anyhow::Result<()> {
     })
     .await?;
 
-    let [new] = secret(bench, &name, ["token"]).await?;
+    let [new] = secret(&bench.api, &bench.namespace, &name, ["token"]).await?;
     let tls = internal_tls(bench).await?;
     let hosts = bench.kubelet.addresses(&bench.namespace).into_values();
     let router = bench.kubelet.router(&bench.namespace).map(|ip| (ip, router::HTTP_PORT));
