@@ -91,9 +91,11 @@ networkPolicy:
   # With false, the operator creates no NetworkPolicies, and your own must protect the storage pods.
   enabled: null
   # Who may connect to the routers, such as [{podSelector: {matchLabels: {app: shop}}}]. With null,
-  # the namespace's own policies decide. An empty list admits only those that they admit.
+  # the namespace's own policies decide. An empty list admits only those that they admit. If they
+  # deny ingress, `helm test` needs a list.
   clients: null
-  # Who may scrape the pods. With null, anyone may scrape the storage pods, and `clients` the routers.
+  # Who may scrape the pods. With null, the namespace's own policies decide, and `clients` may
+  # scrape the routers.
   monitoring: null
 
 storage:
@@ -230,7 +232,7 @@ auth:
   # user. The roles are read, write and admin. The first two can be confined to databases, as in
   # `write:1,2`.
   usersSecret: ""
-  # An upgrade that omits the auth values fails if they name a Secret, unless they set this to true.
+  # Unless this is true, an upgrade fails if it opens the cluster, or omits values that name a Secret.
   allowRemoval: false
   # Labels and annotations for the Secret <name>-user-<user> that each user gets, such as
   # [{user: shop, annotations: {example.com/copy-to: shop}}].

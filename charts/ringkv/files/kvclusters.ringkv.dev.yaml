@@ -4026,8 +4026,11 @@ spec:
           message: "allowAnonymous lets anyone in, and auth requires a login: remove one of them"
           rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
         - fieldPath: .spec.auth
-          message: "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
-          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
+          message: "removing auth would lock out the clients that use its Secrets, or let anyone in: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || oldSelf.spec.auth.?allowRemoval.orValue(false) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || self.spec.?allowAnonymous.orValue(false))"
+        - fieldPath: .spec.allowAnonymous
+          message: "removing allowAnonymous would lock out the clients that have no password: keep it (with Helm, auth.enabled=false), or replace it with auth: {} (auth.enabled=true)"
+          rule: "!oldSelf.spec.?allowAnonymous.orValue(false) || has(self.spec.allowAnonymous) || has(self.spec.auth)"
         - fieldPath: .spec.auth
           message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
           optionalOldSelf: true
@@ -4155,8 +4158,8 @@ spec:
                 properties:
                   allowRemoval:
                     description: |-
-                      Allows a later update to remove `auth`, although it names Secrets. Their password and users
-                      then stop working, and the generated password applies.
+                      Allows a later update to replace `auth` with `allowAnonymous`, or to remove it although it
+                      names Secrets, whose password and users then stop working.
                     nullable: true
                     type: boolean
                   connectionSecrets:
@@ -8687,8 +8690,11 @@ spec:
           message: "allowAnonymous lets anyone in, and auth requires a login: remove one of them"
           rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
         - fieldPath: .spec.auth
-          message: "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
-          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
+          message: "removing auth would lock out the clients that use its Secrets, or let anyone in: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || oldSelf.spec.auth.?allowRemoval.orValue(false) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || self.spec.?allowAnonymous.orValue(false))"
+        - fieldPath: .spec.allowAnonymous
+          message: "removing allowAnonymous would lock out the clients that have no password: keep it (with Helm, auth.enabled=false), or replace it with auth: {} (auth.enabled=true)"
+          rule: "!oldSelf.spec.?allowAnonymous.orValue(false) || has(self.spec.allowAnonymous) || has(self.spec.auth)"
         - fieldPath: .spec.auth
           message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
           optionalOldSelf: true

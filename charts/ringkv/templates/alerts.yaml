@@ -1,6 +1,7 @@
 {{- if .Values.prometheusRule.enabled }}
 {{- $labels := printf "namespace=%q, service=\"%s-metrics\"" .Release.Namespace (include "ringkv.name" .) }}
 {{- $of := printf "{%s}" $labels }}
+{{- $declined := printf "{%s, outcome=\"declined\"}" $labels }}
 {{- $failed := printf "{%s, outcome=\"failed\"}" $labels }}
 {{- $cluster := "KvCluster {{ $labels.kvcluster }}" }}
 {{- $pod := "Pod {{ $labels.namespace }}/{{ $labels.pod }}" }}
@@ -64,6 +65,15 @@ spec:
             summary: Reconciles are failing in the ringkv operator in {{ .Release.Namespace }}
             description: >-
               "kubectl get kvc --all-namespaces --output wide" shows which cluster is degraded, and why.
+        - alert: RingkvClusterOfAnotherOperator
+          expr: sum(increase(ringkv_operator_reconciles_total{{ $declined }}[5m])) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvclusterofanotheroperator
+            summary: The ringkv operator in {{ .Release.Namespace }} leaves a cluster to another one
+            description: If that operator is gone, the cluster is neither scaled nor repaired.
         - alert: RingkvClusterNotReconciled
           expr: ringkv_operator_unreconciled_seconds{{ $of }} > 120
           for: 3m

@@ -80,10 +80,11 @@ spec:
     - name: below-three-pods
       expression: oldObject.spec.replicas >= 3 && object.spec.?replicas.orValue(0) < 3
   validations:
-    # Volumes below 1Gi have no replicas to lose.
+    # Volumes below 1Gi have no replicas to lose, and neither has a cluster of an earlier release.
     - expression: >-
-        has(params.spec.copies) || quantity(params.spec.storage.size).isLessThan(quantity('1Gi')) &&
-        !params.?status.?copies.orValue('').endsWith('/3')
+        has(params.spec.copies) || !params.?status.?copies.orValue('').endsWith('/3') &&
+        (quantity(params.spec.storage.size).isLessThan(quantity('1Gi')) ||
+        params.?status.?version.?current.orValue('0.6') != '0.6')
       message: >-
         with fewer than three pods, the cluster would give up replication: set the autoscaler's
         minReplicas to 3, or set spec.copies to 1

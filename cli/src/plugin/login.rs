@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
+use ring::ClusterVersion;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use serde_json::Value;
 use shard_api::{MAX_SECRET_BYTES, Secret};
@@ -69,14 +70,15 @@ impl LoginOptions {
     async fn password(&self, cluster: &Cluster) -> Result<Option<Secret>, Failure> {
         let spec = &cluster.resource["spec"];
         let (auth, generated) = (&spec["auth"], cluster.names().auth_secret());
+        let version = text(&cluster.resource["status"]["version"]["current"]);
         let password = match (&self.password_file, &self.user) {
             (Some(path), _) => return Secret::read(path).map(Some).map_err(Failure::unavailable),
             (None, Some(user)) => prompt(user).await.map_err(|error| {
                 Failure::usage(format!("cannot ask for the password: {error}; use --password-file"))
             })?,
             (None, None) if spec["allowAnonymous"] == true => return Ok(None),
-            // A cluster that an earlier operator has left open has no password.
-            (None, None) if auth.is_null() => {
+            // An earlier operator may have left the cluster open.
+            (None, None) if auth.is_null() && version != ClusterVersion::NEWEST.to_string() => {
                 match read_secret(cluster, &generated, "password", "").await {
                     Ok(Some(password)) => password,
                     Ok(None) | Err(_) => return Ok(None),

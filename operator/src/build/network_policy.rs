@@ -31,8 +31,8 @@ pub(super) fn for_storage(
     ];
     let monitoring = cluster.spec.network_policy.as_ref().and_then(|it| it.monitoring.as_deref());
     // Without this policy, anyone could scrape a pod that no other policy isolates.
-    let is_open =
-        stays_open(cluster, observed) || !is_isolated(cluster, observed, Component::Storage);
+    let is_open = stays_open(cluster, observed, Component::Storage)
+        || !is_isolated(cluster, observed, Component::Storage);
     if monitoring.is_some() || is_open {
         rules.extend(admit(monitoring, &[STORAGE_METRICS_PORT]));
     }
@@ -69,13 +69,14 @@ pub(crate) fn has_router_policy(cluster: &ValidCluster, observed: &ObservedState
     let has_clients = cluster.spec.network_policy.as_ref().is_some_and(|it| it.clients.is_some());
     cluster.has_network_policies()
         && (has_clients
-            || stays_open(cluster, observed)
+            || stays_open(cluster, observed, Component::Router)
             || is_isolated(cluster, observed, Component::Router))
 }
 
-/// The clients of an earlier release may depend on its policy, which admitted anyone.
-fn stays_open(cluster: &ValidCluster, observed: &ObservedState) -> bool {
-    cluster.runs_earlier_release() && observed.access.admits_anyone
+/// The clients of an earlier release may depend on its policy, which admitted anyone. A cluster
+/// that this operator has given no such policy does not gain one.
+fn stays_open(cluster: &ValidCluster, observed: &ObservedState, component: Component) -> bool {
+    cluster.runs_earlier_release() && observed.access.admitting_anyone.contains(&component)
 }
 
 /// Allows the clients in the spec. The operator, the Jobs, the archiver and scrapers need only the
@@ -86,7 +87,11 @@ pub(super) fn for_routers(
     operator_namespace: &str,
 ) -> Option<Manifest> {
     let settings = cluster.spec.network_policy.clone().unwrap_or_default();
-    let clients = settings.clients.as_deref().or((!stays_open(cluster, observed)).then_some(&[]));
+    let clients =
+        settings
+            .clients
+            .as_deref()
+            .or((!stays_open(cluster, observed, Component::Router)).then_some(&[]));
     let mut rules = Vec::from_iter(admit(clients, &[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]));
     if clients.is_some() {
         let jobs = [Component::Backup, Component::Restore, Component::Archiver];

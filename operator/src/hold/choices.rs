@@ -100,6 +100,19 @@ pub(super) fn consequences(choices: &[Choice]) -> String {
     choices.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
+/// Sentences that name the way around the failed requests which the new defaults would cause.
+pub(super) fn cautions(choices: &[Choice]) -> String {
+    let of = |choice: &Choice| match choice {
+        Choice::Anonymous => {
+            "A generated password locks clients out until they have it; to avoid that, give them \
+             one of your own first, and set auth.existingSecret. "
+        }
+        Choice::Tls => "TLS locks out plaintext clients unless allowPlaintext is true at first. ",
+        _ => "",
+    };
+    choices.iter().map(of).collect()
+}
+
 /// The parts of a spec that keep the present behavior, and those that take the new defaults.
 pub(super) fn patches(choices: &[Choice]) -> [Value; 2] {
     let mut patches = [json!({}), json!({})];

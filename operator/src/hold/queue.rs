@@ -9,7 +9,7 @@ use std::time::Duration;
 use crd::ConditionType::{Progressing, UpgradeHeld};
 use crd::KvClusterStatus;
 use crd::api::ClusterName;
-use crd::condition_reasons::UPGRADE_QUEUED;
+use crd::condition_reasons::{PAUSED, UPGRADE_QUEUED};
 
 use super::Check;
 use crate::validate::ValidCluster;
@@ -148,9 +148,11 @@ impl Check<'_> {
             // It serves nobody, and the new image may be the remedy.
             Stage::Idle
         } else {
-            // Many held clusters may get their decisions at once.
+            // Many clusters may get their decisions, or be resumed, at once.
+            let was_paused = stored.conditions.iter().any(|it| it.reason == PAUSED);
             let is_spec_new = stored.observed_generation != cluster.generation
-                && stored.condition(UpgradeHeld).is_none();
+                && stored.condition(UpgradeHeld).is_none()
+                && !was_paused;
             Stage::Due { is_spec_new }
         }
     }

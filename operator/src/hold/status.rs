@@ -12,6 +12,9 @@ use crate::validate::ValidCluster;
 use crate::verdict::{Case, Choice, Format, SecretFile, UnreadableSecret, Verdict};
 
 const BASELINE: ClusterVersion = ClusterVersion::BASELINE;
+/// The operator cannot read those policies, so it cannot tell whether clients depend on its own.
+const UNSEEN_POLICIES: &str =
+    "If a policy of Cilium or Calico denies ingress, first set networkPolicy.clients";
 
 impl Case {
     const fn reason(&self) -> &'static str {
@@ -57,9 +60,9 @@ impl Case {
                     merge_command(cluster, &present)
                 );
                 if new != present {
-                    let command = merge_command(cluster, &new);
-                    text +=
-                        &format!(". To take the new defaults, once clients are ready: `{command}`");
+                    let (cautions, command) =
+                        (choices::cautions(choices), merge_command(cluster, &new));
+                    text = format!("{text}. {cautions}To take the new defaults: `{command}`");
                 }
                 text
             }
@@ -130,6 +133,10 @@ fn held(
         matches!(cases, [Case::Unstated(choices)] if choices[..] == [Choice::Password]);
     let may_stay = cluster.runs_earlier_release() && !is_login_only;
     let mut parts = Vec::from_iter(may_stay.then_some(stay));
+    let has_clients = cluster.spec.network_policy.as_ref().is_some_and(|it| it.clients.is_some());
+    if may_stay && cluster.has_network_policies() && !has_clients {
+        parts.push(UNSEEN_POLICIES.to_owned());
+    }
     parts.extend(cases.iter().map(|case| case.describe(cluster)));
     let held = ConditionState::yes(first.reason(), parts.join(". "));
     // Without spec.image, the cluster still matches its spec.

@@ -19,8 +19,9 @@ pub(crate) struct ObservedAccess {
     pub(crate) is_open: bool,
     /// Whether they have the annotation [`ALLOW_ANONYMOUS`].
     is_allowed: bool,
-    /// Whether the routers' own policy admits anyone, as those of earlier operators did by default.
-    pub(crate) admits_anyone: bool,
+    /// The components whose own policy admits anyone to some port, as those of earlier operators
+    /// did by default.
+    pub(crate) admitting_anyone: Vec<Component>,
     /// The pods to which policies other than the cluster's own restrict ingress.
     pub(crate) isolated: Vec<Selector>,
 }
@@ -47,12 +48,13 @@ impl ObservedAccess {
                 policy.name_any() == names.account(component)
                     && policy.labels().contains_key(CLUSTER_LABEL)
             };
-            if is_own(Component::Router) {
-                let mut rules = spec.ingress.iter().flatten();
-                access.admits_anyone = rules.any(|it| it.from.as_ref().is_none_or(Vec::is_empty));
-            } else if !is_own(Component::Storage)
-                && spec.policy_types.iter().flatten().any(|it| it == "Ingress")
+            if let Some(own) =
+                [Component::Router, Component::Storage].into_iter().find(|it| is_own(*it))
             {
+                let mut rules = spec.ingress.iter().flatten();
+                let is_open = rules.any(|it| it.from.as_ref().is_none_or(Vec::is_empty));
+                access.admitting_anyone.extend(is_open.then_some(own));
+            } else if spec.policy_types.iter().flatten().any(|it| it == "Ingress") {
                 let selector = spec.pod_selector.clone().unwrap_or_default();
                 // A selector that cannot be understood may select any pod.
                 access.isolated.push(Selector::try_from(selector).unwrap_or_default());

@@ -75,7 +75,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("storage.maxSize", json!("1Pi"), null()),
         ("paused", json!(true), json!(false)),
         ("auth", auth, null()),
-        ("allowAnonymous", json!(true), null()),
+        ("allowAnonymous", json!(true), json!(false)),
         ("tls", json!({ "clients": { "allowPlaintext": true } }), null()),
         ("backup", backup, null()),
         ("restore", restore, null()),

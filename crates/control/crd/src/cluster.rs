@@ -41,6 +41,7 @@ use crate::{rules, schemas, sizes};
     validation = rules::at(".spec", rules::RESERVED_TLS_SECRET_NAMES),
     validation = rules::at(".spec.allowAnonymous", rules::ANONYMOUS_WITH_AUTH),
     validation = rules::at(".spec.auth", rules::AUTH_REMOVED),
+    validation = rules::at(".spec.allowAnonymous", rules::ANONYMOUS_REMOVED),
     validation = rules::rollback::login_is_stated(),
     validation = rules::rollback::pinned_spec_is_readable(),
     validation = rules::rollback::spec_stays_readable(),
@@ -365,8 +366,8 @@ pub struct Auth {
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::OBJECT_NAME)]
     pub users_secret: Option<String>,
-    /// Allows a later update to remove `auth`, although it names Secrets. Their password and users
-    /// then stop working, and the generated password applies.
+    /// Allows a later update to replace `auth` with `allowAnonymous`, or to remove it although it
+    /// names Secrets, whose password and users then stop working.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_removal: Option<bool>,
     /// Labels and annotations for the Secrets `<cluster>-user-<name>`, which the operator writes

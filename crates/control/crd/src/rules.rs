@@ -51,14 +51,20 @@ pub(crate) const ANONYMOUS_WITH_AUTH: Rule = (
     "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous",
     "allowAnonymous lets anyone in, and auth requires a login: remove one of them",
 );
-/// Without `auth`, the generated password applies, so only a user's own Secrets are at stake.
+/// An incomplete manifest or a reverted one must neither open a cluster nor drop a user's Secrets.
 pub(crate) const AUTH_REMOVED: Rule = (
     "!has(oldSelf.spec.auth) || has(self.spec.auth) || \
-     !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret)) || \
-     (has(self.spec.allowAnonymous) && self.spec.allowAnonymous) || \
-     (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)",
-    "removing auth would lock out the clients that use its Secrets: keep it (with Helm, repeat the \
-     auth values), or first set auth.allowRemoval to true",
+     (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval) || \
+     !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || \
+     has(self.spec.allowAnonymous) && self.spec.allowAnonymous)",
+    "removing auth would lock out the clients that use its Secrets, or let anyone in: keep it \
+     (with Helm, repeat the auth values), or first set auth.allowRemoval to true",
+);
+pub(crate) const ANONYMOUS_REMOVED: Rule = (
+    "!has(oldSelf.spec.allowAnonymous) || !oldSelf.spec.allowAnonymous || \
+     has(self.spec.allowAnonymous) || has(self.spec.auth)",
+    "removing allowAnonymous would lock out the clients that have no password: keep it (with Helm, \
+     auth.enabled=false), or replace it with auth: {} (auth.enabled=true)",
 );
 /// Also runs on creation. A cluster that is already exposed in this way can still be updated.
 pub(crate) const EXPOSED_NEEDS_TLS: Rule = (

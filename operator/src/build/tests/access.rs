@@ -56,13 +56,16 @@ fn an_earlier_release_keeps_the_policy_that_admits_its_clients() {
     cluster.supported_version = None;
     let denial = [others_policy(&json!({}), "Ingress")];
     let mut observed = access_with(&build_with(&json!({}), &ObservedState::default()), &denial);
-    let mut admits_anyone = |cluster: &ValidCluster, did: bool| {
-        observed.access.admits_anyone = did;
-        access_with(&objects(cluster, &observed, 3, "ringkv-system"), &denial).access.admits_anyone
+    let mut admitting_anyone = |cluster: &ValidCluster, before: &[Component]| {
+        observed.access.admitting_anyone = before.to_vec();
+        let built = objects(cluster, &observed, 3, "ringkv-system");
+        access_with(&built, &denial).access.admitting_anyone
     };
-    assert!(admits_anyone(&cluster, true));
-    assert!(!admits_anyone(&cluster, false), "a new cluster is not opened for an old image");
-    assert!(!admits_anyone(&valid(&json!({})), true));
+    let both = [Component::Storage, Component::Router];
+    for before in [&both[..], &both[..1], &[]] {
+        assert_eq!(admitting_anyone(&cluster, before), before);
+    }
+    assert_eq!(admitting_anyone(&valid(&json!({})), &both), []);
 }
 
 #[test]

@@ -61,18 +61,24 @@ pub(crate) fn install(settings: &Settings, namespace: &str, values: &Value) -> a
 }
 
 /// Runs `helm upgrade --install` with this chart and image.
-pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::Result<()> {
+pub(crate) fn upgrade(settings: &'static Settings, chart: &str, image: &str) -> anyhow::Result<()> {
     let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
     let image = format!("image.repository={repository},image.tag={tag}");
     let upgrade = ["upgrade", "--install", RELEASE, chart, "--namespace", NAMESPACE];
     let flags = ["--set-string", &image, "--wait", "--timeout=3m"];
-    helm(settings, &[&upgrade[..], &flags].concat()).map(drop)
+    helm(settings, &[&upgrade[..], &flags].concat())?;
+    refresh_versions(settings)
 }
 
 /// Runs `helm rollback`, to the revision before the current one.
-pub(crate) fn roll_back(settings: &Settings) -> anyhow::Result<()> {
-    helm(settings, &["rollback", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout=3m"])
-        .map(drop)
+pub(crate) fn roll_back(settings: &'static Settings) -> anyhow::Result<()> {
+    helm(settings, &["rollback", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout=3m"])?;
+    refresh_versions(settings)
+}
+
+/// kubectl caches the API versions, of which an earlier release serves fewer.
+fn refresh_versions(settings: &'static Settings) -> anyhow::Result<()> {
+    Kubectl::cluster(settings).run(&["api-resources", "--api-group=ringkv.dev"]).map(drop)
 }
 
 /// Scales the operator to zero until the guard is dropped.

@@ -111,13 +111,19 @@ fn loosen(namespace: &Namespace) -> anyhow::Result<Undo> {
     let resource = ["customresourcedefinition", CRD_NAME];
     let versions = kubectl.get(&resource)?["spec"]["versions"].clone();
     let mut loose = versions.clone();
-    let schema = &mut loose[0]["schema"]["openAPIV3Schema"];
-    // The top-level validation rules refer to fields that the loose schema lacks.
-    schema["x-kubernetes-validations"] = json!([]);
-    schema["properties"]["spec"] =
-        json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+    for version in loose.as_array_mut().into_iter().flatten() {
+        let schema = &mut version["schema"]["openAPIV3Schema"];
+        // The top-level validation rules refer to fields that the loose schema lacks.
+        schema["x-kubernetes-validations"] = json!([]);
+        schema["properties"]["spec"] =
+            json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+    }
     let set = move |versions: &Value| {
-        kubectl.patch(&resource, &json!({ "spec": { "versions": versions } }))?;
+        // The patch is too long for an argument.
+        let patch = json!({ "spec": { "versions": versions } }).to_string();
+        let command =
+            ["patch", resource[0], resource[1], "--type=merge", "--patch-file=/dev/stdin"];
+        kubectl.feed(&command, Some(&patch))?;
         // If the patch kept owning the field, Helm 4 would refuse to install another release.
         let found = kubectl.get(&[resource[0], resource[1], "--show-managed-fields"])?;
         let owners = found["metadata"]["managedFields"].as_array().into_iter().flatten();

@@ -65,7 +65,7 @@ fn an_anonymous_cluster_opens_only_its_routers_and_no_namespace() -> anyhow::Res
         namespace.kubectl.run(&["delete", "networkpolicy", "deny"])?;
         wait_open_ports(&cluster, &json!({ "demo-nodes": [6403] }))?;
 
-        cluster.patch_spec(&json!({ "allowAnonymous": null }))?;
+        cluster.patch_spec(&json!({ "allowAnonymous": false }))?;
         cluster.wait_settled(1)?;
         cluster.wait_routers()?;
         require_login(&cluster)

@@ -1,4 +1,4 @@
-# The generated password needs no consent to stay. Secrets are given up in two steps, or by opening.
+# The generated password needs no consent to stay. Giving up Secrets, or opening, takes two steps.
 apiVersion: ringkv.dev/v1
 kind: KvCluster
 metadata:
@@ -35,7 +35,7 @@ metadata:
   name: demo
 spec:
   auth:
-    existingSecret: mine
+    allowRemoval: true
 ---
 apiVersion: ringkv.dev/v1
 kind: KvCluster
@@ -43,3 +43,10 @@ metadata:
   name: demo
 spec:
   allowAnonymous: true
+---
+apiVersion: ringkv.dev/v1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  auth: {}

@@ -69,6 +69,22 @@ tests:
                 "kubectl get kvc --all-namespaces --output wide" shows which cluster is degraded,
                 and why.
 
+  - name: a cluster belongs to another operator
+    interval: 1m
+    input_series:
+      - series: ringkv_operator_reconciles_total{namespace="ringkv-system", service="ringkv-metrics", outcome="declined"}
+        values: 0+1x30
+    alert_rule_test:
+      - {alertname: RingkvClusterOfAnotherOperator, eval_time: 10m, exp_alerts: []}
+      - alertname: RingkvClusterOfAnotherOperator
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvclusterofanotheroperator
+              summary: The ringkv operator in ringkv-system leaves a cluster to another one
+              description: If that operator is gone, the cluster is neither scaled nor repaired.
+
   - name: a change waits for a reconcile
     interval: 1m
     input_series:

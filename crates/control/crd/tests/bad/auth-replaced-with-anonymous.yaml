@@ -1,0 +1,14 @@
+# or let anyone in
+apiVersion: ringkv.dev/v1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  auth: {}
+---
+apiVersion: ringkv.dev/v1
+kind: KvCluster
+metadata:
+  name: demo
+spec:
+  allowAnonymous: true
