@@ -21,7 +21,7 @@ data:
       return { status = "Degraded", message = conditions.Stalled.message }
     elseif holds("Ready") then
       return { status = "Healthy", message = ready.message }
-    -- Every rolling update takes pods down briefly, which should not count as degraded.
+    -- The operator of 0.5.0 reports an unreplicated shard as degraded while its pod is updated.
     elseif holds("Progressing") and conditions.Progressing.reason == "Rolling" then
       return { status = "Progressing", message = ready.message }
     -- Replicas that share a node do not block readiness, so they must not fail a sync.

@@ -22,6 +22,16 @@ use crate::validate::ValidCluster;
 
 /// Maximum length of an event's note, in characters.
 const MAX_NOTE: usize = 1_000;
+/// The reasons of `Progressing` with which a notice may end although the spec still asks for it.
+const INTERRUPTIONS: [&str; 7] = [
+    reason::PAUSED,
+    reason::HIBERNATING,
+    reason::HIBERNATED,
+    reason::INVALID_SPEC,
+    reason::RECONCILE_FAILED,
+    reason::BOOTSTRAPPING,
+    reason::BLOCKED,
+];
 
 /// Builds a Normal event. Events with the same reason and action are aggregated into a series.
 pub(crate) fn normal(reason: &str, action: impl Into<String>, note: &str) -> Event {
@@ -110,6 +120,8 @@ fn of_replication_factor(before: &KvClusterStatus, after: &KvClusterStatus) -> O
         let is_new = before.replica_removal != after.replica_removal;
         return is_new.then(|| warning("ReplicaRemovalScheduled", action, &removal.to_string()));
     }
+    let progressing = after.condition(ConditionType::Progressing);
+    let is_interrupted = progressing.is_some_and(|it| INTERRUPTIONS.contains(&&*it.reason));
     match (before.is_replicated(), after.is_replicated()) {
         _ if factor::is_new(before) => None,
         (true, false) => {
@@ -122,6 +134,7 @@ fn of_replication_factor(before: &KvClusterStatus, after: &KvClusterStatus) -> O
                         soon as the volumes have room for them";
             Some(normal("ReplicationFactorRaised", action, note))
         }
+        _ if is_interrupted => None,
         _ => before.replica_removal.as_ref().map(|_| {
             normal(
                 "ReplicationFactorKept",
@@ -142,10 +155,7 @@ fn of_operation(before: &KvClusterStatus, after: &KvClusterStatus) -> Vec<Event>
         normal(reason, format!("{kind:?}/{pod}"), &format!("{kind:?} of pod {pod}"))
     };
     // A replacement that turns into a fault ends with the event of that fault.
-    let has_failed = after
-        .condition(ConditionType::Degraded)
-        .is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE);
-    let ended = old.filter(|_| !has_failed).map(|it| event("OperationFinished", it));
+    let ended = old.filter(|_| after.fault().is_none()).map(|it| event("OperationFinished", it));
     let started = new.map(|it| event("OperationStarted", it));
     ended.into_iter().chain(started).filter(|_| old != new).collect()
 }

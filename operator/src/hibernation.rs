@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::condition::{ConditionState, summarize};
 use crate::observed::{ObservedJobs, ObservedState};
 use crate::replicas::scheduling::selects;
+use crate::validate::REPLICATED;
 use crate::view::View;
 
 /// For how many seconds missing pods count as waking, instead of as a fault.
@@ -72,7 +73,7 @@ pub(crate) fn stopped_status(
         ready_replicas: 0,
         ready: Some(format!("0/{}", cluster.spec.replicas)),
         // The replication factor is kept here while the spec omits it.
-        copies: Some(format!("0/{}", if before.is_replicated() { 3 } else { 1 })),
+        copies: Some(format!("0/{}", if before.is_replicated() { REPLICATED } else { 1 })),
         in_sync_copies: Some(0),
         // Only an empty selector also stops an autoscaler whose metrics do not come from pods.
         selector: Some(String::new()),

@@ -9,3 +9,4 @@ pub(crate) mod hosting;
 pub(crate) mod infrastructure;
 pub(crate) mod scheduling;
 pub(crate) mod state;
+mod trends;

@@ -19,6 +19,10 @@ const MAX_NAME_LENGTH: usize = 40;
 const MIN_STORAGE_BYTES: u128 = 64 << 20;
 /// Smaller volumes are not replicated by default. The CRD has the same limit for `copies: 3`.
 const MIN_REPLICATED_BYTES: u128 = 1 << 30;
+/// The replication factor of a replicated cluster.
+pub(crate) const REPLICATED: usize = 3;
+/// The lowest number of pods of a replicated cluster.
+pub(crate) const MIN_REPLICATED_PODS: i32 = 3;
 
 /// A KvCluster that has passed validation.
 #[derive(Clone, Debug, PartialEq)]
@@ -117,16 +121,29 @@ impl ValidCluster {
 
     /// Whether the spec has enough pods and space for three replicas of each shard.
     pub(crate) const fn can_replicate(&self) -> bool {
-        self.spec.replicas >= 3 && self.storage_bytes >= MIN_REPLICATED_BYTES
+        self.spec.replicas >= MIN_REPLICATED_PODS && self.storage_bytes >= MIN_REPLICATED_BYTES
+    }
+
+    /// The change of the spec that turns replication on.
+    pub(crate) fn replication_advice(&self) -> String {
+        let fields = match self.spec.replicas < MIN_REPLICATED_PODS {
+            true => "spec.replicas and spec.copies",
+            false => "spec.copies",
+        };
+        let size = match self.storage_bytes < MIN_REPLICATED_BYTES {
+            true => " and spec.storage.size to at least 1Gi",
+            false => "",
+        };
+        format!("set {fields} to {REPLICATED}{size}")
     }
 
     /// Without `spec.copies`, chooses as many replicas as the size allows. A lower `storage.size`
     /// shrinks no volume, so it removes none. A cluster that runs an earlier release gains none.
     pub(crate) fn resolve_replication_factor(&mut self, is_replicated: bool) {
-        let is_kept = is_replicated && self.spec.replicas >= 3;
+        let is_kept = is_replicated && self.spec.replicas >= MIN_REPLICATED_PODS;
         let is_gained = self.can_replicate() && !self.runs_earlier_release();
         if self.spec.copies.is_none() && (is_kept || is_gained) {
-            self.replication_factor = 3;
+            self.replication_factor = REPLICATED;
         }
     }
 
@@ -183,7 +200,7 @@ pub(crate) fn validate(
         id,
         storage_bytes: storage_bytes("size", &spec.storage.size)?,
         max_storage_bytes: max_size.map(|size| storage_bytes("maxSize", size)).transpose()?,
-        replication_factor: if spec.copies == Some(3) { 3 } else { 1 },
+        replication_factor: if spec.copies == Some(3) { REPLICATED } else { 1 },
         pinned_version: spec.cluster_version.as_deref().map(cluster_version).transpose()?,
         stored_version: document.map(|document| document.version()),
         supported_version: Some(ClusterVersion::NEWEST),

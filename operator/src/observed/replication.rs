@@ -17,6 +17,10 @@ pub(crate) struct ObservedReplication {
     pub(crate) reachable: BTreeMap<String, usize>,
     /// The pods that are running, but refuse to report to the operator.
     pub(crate) refusals: BTreeMap<String, Refusal>,
+    /// The pods on which replicas have been reporting errors for longer than a restart takes.
+    pub(crate) failing_pods: BTreeSet<String>,
+    /// The other pods on which a replica has recently made progress in catching up.
+    pub(crate) advancing_pods: BTreeSet<String>,
     /// The moves that were already attempted, as pairs of a pod and a node or zone.
     pub(crate) tried_moves: BTreeSet<(String, String)>,
     /// The decision for each volume that is unreachable or misplaced, by pod.

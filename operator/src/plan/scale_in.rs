@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 
 use crd::{FORCE_SCALE_IN, PvcRetention};
 
+use crate::factor::FactorDelay;
+use crate::validate::ValidCluster;
 use crate::view::View;
 
 impl<'a> View<'a> {
@@ -29,35 +31,42 @@ impl<'a> View<'a> {
 
     /// Explains why the scale-in waits, if it does.
     pub(crate) fn scale_in_hold(&self) -> Option<String> {
-        let cluster = self.cluster;
+        let ValidCluster { name, namespace, spec, .. } = self.cluster;
+        let why = self.why_scale_in_waits()?;
+        Some(format!(
+            "scaling to {0} shards {why}. To scale at once: kubectl annotate kvcluster {name} \
+             --namespace {namespace} --overwrite {FORCE_SCALE_IN}={0}",
+            spec.replicas
+        ))
+    }
+
+    fn why_scale_in_waits(&self) -> Option<String> {
+        // This hold has no exceptions, because the remaining pods are too few for the replicas.
+        if let Some(FactorDelay::NoRoom(until)) = &self.observed.factor_delay {
+            return Some(format!("waits, and the replicas are kept, until {until}"));
+        }
         // No pod moves while another is down, and one that is leaving is never repaired.
         let mut leaving = self.observed.pods.iter().filter(|(name, _)| !self.is_desired(name));
-        if cluster.is_scale_in_forced
+        if self.cluster.is_scale_in_forced
             || !self.is_scale_in_pending()
             || leaving.any(|(_, pod)| !pod.is_ready)
         {
             return None;
         }
-        let n_shards = cluster.spec.replicas;
         if self.is_lowering_factor() {
-            return Some(format!(
-                "scaling to {n_shards} shards starts once two of the three replicas of each shard \
-                 have been deleted"
-            ));
+            let why = "starts once two of the three replicas of each shard have been deleted";
+            return Some(why.to_owned());
         }
         let pod = self.moving_pod().or_else(|| self.pod_to_move())?;
         Some(format!(
-            "scaling to {n_shards} shards would put a quorum on one node, so it waits until {pod} \
-             has a node of its own. To scale at once: kubectl annotate kvcluster {} --namespace {} \
-             --overwrite {FORCE_SCALE_IN}={n_shards}",
-            cluster.name, cluster.namespace
+            "would put a quorum on one node, so it waits until {pod} has a node of its own"
         ))
     }
 
     /// Whether replicas are being deleted, which frees the room that a scale-in may need. A shard
     /// keeps its replicas while its own pod cannot hold the last one, and must still be able to
     /// leave.
-    fn is_lowering_factor(&self) -> bool {
+    pub(crate) fn is_lowering_factor(&self) -> bool {
         let replication = &self.observed.replication;
         let mut members = self.document.into_iter().flat_map(|document| &document.members);
         self.cluster.replication_factor == 1

@@ -85,8 +85,12 @@ impl<'a> Reconcile<'a> {
         objects: Objects<'_>,
     ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
         let Objects { resource, mut cluster, mut observed, token, .. } = objects;
-        let hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
-        observed.factor_delay = self.resolve_replication_factor(resource, &mut cluster, &hosting);
+        let stored = || resource.status.as_ref()?.ring_document().ok()?;
+        let known = self.memory.document().or_else(stored);
+        let mut hosting = self.watch_hosts(&cluster, &observed, &token).await;
+        hosting.observe(&observed, known.as_ref());
+        observed.factor_delay =
+            self.resolve_replication_factor(&mut cluster, known.as_ref(), &hosting);
         let coordinator =
             self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
         let accepted_losses = self.accept_losses(resource, &cluster, &coordinator).await;
@@ -166,41 +170,35 @@ impl<'a> Reconcile<'a> {
         })
     }
 
-    /// Reads the latest reports of the hosts, and starts watching them if necessary.
-    async fn observe_hosts(
+    /// Returns the watch of the hosts, which it starts if necessary.
+    async fn watch_hosts(
         &mut self,
-        resource: &KvCluster,
         cluster: &ValidCluster,
         observed: &ObservedState,
         token: &Secret,
     ) -> Hosting {
-        let mut hosting = match self.memory.hosting.take() {
+        match self.memory.hosting.take() {
             Some(hosting) if hosting.is_usable(cluster, token) => hosting,
             _ => {
                 let (tls, triggers) = (&self.memory.security.tls, self.context.triggers.clone());
                 Hosting::start(cluster, &self.stored_status(), observed, token, tls, triggers).await
             }
-        };
-        let stored = || resource.status.as_ref()?.ring_document().ok()?;
-        let document = self.memory.document().or_else(stored);
-        hosting.observe(observed, document.as_ref());
-        hosting
+        }
     }
 
     /// Sets the replication factor that applies now, and returns why it is not the desired one.
     fn resolve_replication_factor(
         &self,
-        resource: &KvCluster,
         cluster: &mut ValidCluster,
+        document: Option<&RingDocument>,
         hosting: &Hosting,
     ) -> Option<FactorDelay> {
         let before = self.stored_status();
         let has_groups = hosting.replicas.groups.has_replicated_shards();
         let is_replicated = before.is_replicated() || has_groups;
         cluster.resolve_replication_factor(is_replicated);
-        let stored = || resource.status.as_ref()?.ring_document().ok()?;
-        let document = self.memory.document().or_else(stored);
-        let delay = FactorDelay::of(cluster, document.as_ref(), has_groups, &before, &now());
+        let volumes = document.and_then(|it| hosting.replicas.groups.volumes(it));
+        let delay = FactorDelay::of(cluster, document, has_groups, volumes, &before, &now());
         cluster.replication_factor =
             delay.as_ref().map_or(cluster.replication_factor, FactorDelay::factor);
         delay

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use capacity::Volumes;
 use crd::AcceptedLoss;
 use handoff::Shard;
 use placement::{Desired, Infrastructure};
@@ -38,6 +39,14 @@ impl Groups {
     /// Whether any shard that may hold data is replicated.
     pub(crate) fn has_replicated_shards(&self) -> bool {
         self.placement.has_replicated_shards()
+    }
+
+    /// The volumes of the reachable pods, unless some member of the ring has no replica on them.
+    pub(crate) fn volumes(&self, document: &RingDocument) -> Option<Volumes> {
+        let hosts = || self.placement.hosts().0.iter().filter(|(_, host)| host.is_reachable);
+        let is_reported = |shard| hosts().any(|(_, host)| host.replicas.contains_key(shard));
+        let volumes = hosts().filter_map(|(name, host)| Some((name.clone(), host.volume.clone()?)));
+        document.members.iter().all(|member| is_reported(&member.name)).then(|| volumes.collect())
     }
 
     /// The addresses at which the coordinator reaches each shard.
@@ -84,7 +93,11 @@ impl Groups {
         new_id: impl Fn() -> u64,
     ) -> Vec<HostCommand> {
         let terminating = view.observed.pvcs.keys().filter(|pod| view.is_pvc_terminating(pod));
-        self.placed = self.desired(view.cluster).with_remaining_members(view.document, view.ring);
+        let desired = self.desired(view.cluster);
+        // Too few pods for the replicas cannot take them over early, whatever space is lacking.
+        let is_too_small = desired.shards.len() < desired.replication_factor;
+        let ring = if is_too_small { &rebalance::Status::default() } else { view.ring };
+        self.placed = desired.with_remaining_members(view.document, ring);
         let view = placement::View {
             desired: &self.placed,
             infrastructure: &Infrastructure {

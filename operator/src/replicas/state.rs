@@ -11,6 +11,7 @@ use shard_api::{HostCommand, Hosts};
 
 use super::groups::Groups;
 use super::healing::Healer;
+use super::trends::Trends;
 use crate::observed::{ObservedReplication, ObservedState};
 use crate::plan::Plan;
 use crate::status::{Pending, Reporter};
@@ -26,6 +27,7 @@ pub(crate) struct ReplicaState {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
     growth: GrowthTimer,
+    trends: Trends,
     pod_missing_since: Option<Duration>,
     /// Why hosts rejected the commands of the previous reconcile.
     pub(crate) rejections: Vec<String>,
@@ -38,6 +40,7 @@ impl ReplicaState {
             groups: Groups::default(),
             healer: Healer::new(status),
             growth: GrowthTimer::default(),
+            trends: Trends::default(),
             pod_missing_since: None,
             rejections: Vec::new(),
         }
@@ -87,8 +90,9 @@ impl ReplicaState {
     ) -> ObservedState {
         let growth = self.growth.observe(placed.next_volume_bytes(), now);
         let replaced_pod = stored.operation.as_ref().and_then(|it| it.pod.clone());
-        let observed =
+        let mut observed =
             ObservedState { nodes_with_room, growth, replaced_pod, ..placed.observed.clone() };
+        self.trends.observe(&mut observed.replication, now);
         let announced = &stored.volume_replacements;
         let volume_decisions = self.healer.observe(&placed.with(&observed), announced, now, wall);
         ObservedState {

@@ -38,7 +38,10 @@ impl Reporter<'_> {
         let operation = self.pod_replacement().or_else(|| {
             let (kind, waiting_for) = self.remaining_work()?;
             let stored = self.before.operation.as_ref();
-            let stored = stored.filter(|it| it.kind == kind && it.pod.is_none());
+            // Neither the notice nor earlier scaling counts towards the deletion of replicas.
+            let is_lowered =
+                self.before.is_replicated() && self.view.cluster.replication_factor == 1;
+            let stored = stored.filter(|it| it.kind == kind && it.pod.is_none() && !is_lowered);
             let start_time = stored.map_or(self.now, |it| &it.start_time).clone();
             Some(Operation { kind, pod: None, start_time, waiting_for })
         })?;
@@ -60,12 +63,20 @@ impl Reporter<'_> {
         }
     }
 
-    /// Describes work on the replicas that has been unable to finish for too long.
+    /// Describes work on the replicas that cannot start, or has been unable to finish for too long.
     pub(super) fn overdue_work(&self) -> Option<String> {
+        let (view, replication) = (self.view, &self.view.observed.replication);
+        if matches!(view.observed.factor_delay, Some(FactorDelay::NoRoom(_))) {
+            return view.scale_in_hold();
+        }
         let operation = self.operation.as_ref()?;
+        // A shard's own pod may first need a replica.
+        let is_idle = replication.advancing_pods.is_empty();
         let is_stuck = match operation.kind {
+            Kind::LowerReplicationFactor => is_idle && view.cluster.replication_factor == 1,
+            Kind::Scale => is_idle && view.is_lowering_factor() && view.scale_in_hold().is_some(),
             Kind::ChangeMembership => true,
-            Kind::RaiseReplicationFactor => self.view.observed.replication.shortage().is_some(),
+            Kind::RaiseReplicationFactor => replication.shortage().is_some(),
             _ => false,
         };
         (is_stuck && self.seconds_since(&operation.start_time) >= MAX_ROUTINE_SECONDS)

@@ -8,6 +8,7 @@ use handoff::ClusterId;
 
 use super::Reporter;
 use crate::condition::ConditionState;
+use crate::factor;
 use crate::validate::ValidCluster;
 
 /// The term in which a ring is created. A recovered ring has a term above those on its volumes.
@@ -18,8 +19,7 @@ impl Reporter<'_> {
     /// The condition stays, because nothing else would tell later that the data is missing.
     pub(super) fn started_empty(&self) -> Option<ConditionState> {
         let before = self.before;
-        let available = before.condition(ConditionType::Available);
-        let is_created = available.is_none_or(|it| it.reason == reason::BOOTSTRAPPING)
+        let is_created = factor::is_new(before)
             && self.view.document.is_some_and(|document| document.term == FIRST_TERM);
         let is_unexpected = self.has_adopted_id() && self.view.cluster.spec.restore.is_none();
         let is_known = before.condition(ConditionType::StartedEmpty).is_some();

@@ -33,7 +33,7 @@ impl Reporter<'_> {
     pub(super) fn replica_removal(&self) -> Option<&ReplicaRemoval> {
         match self.view.observed.factor_delay.as_ref()? {
             FactorDelay::Notice(removal) => Some(removal),
-            FactorDelay::ScaleOut => None,
+            FactorDelay::NoRoom(_) | FactorDelay::ScaleOut => None,
         }
     }
 
@@ -120,7 +120,7 @@ impl Reporter<'_> {
     /// Describes replica problems of shards that are still serving. Having too few replicas is
     /// normal while the replication factor is being raised, but not during recovery.
     pub(super) fn missing_replicas(&self) -> Option<String> {
-        let is_recovering = self.was_degraded();
+        let is_recovering = self.had_outage();
         let groups = self
             .view
             .observed
@@ -133,8 +133,15 @@ impl Reporter<'_> {
             let is_any_down =
                 desired_hosts.iter().any(|pod| self.view.observed.is_unreachable(pod));
             let is_short = status.in_sync < status.desired && (is_recovering || is_any_down);
-            status.desired > 1 && (is_short || status.in_sync < *n_voters)
-                || !health_issues.is_empty()
+            let is_missing = match status.desired {
+                // Replicas are leaving on purpose, but their pods should run.
+                1 => {
+                    is_any_down
+                        || status.hosts.keys().any(|it| self.view.observed.is_unreachable(it))
+                }
+                _ => is_short || status.in_sync < *n_voters,
+            };
+            is_missing || !health_issues.is_empty()
         });
         let missing = self.describe_replicas(unhealthy.map(|(shard, _)| shard.as_str()))?;
         let is_any_unreachable =

@@ -9,7 +9,7 @@ use super::{Reporter, joined};
 use crate::condition::ConditionState;
 use crate::observed::VolumeDecision;
 
-/// Work that has lasted this many seconds is not routine.
+/// Work that has lasted this many seconds is not routine, unless it is still copying data.
 pub(super) const MAX_ROUTINE_SECONDS: i64 = 600;
 /// For this many seconds after a pod was replaced, replicas on other pods may be restarting too,
 /// because leadership has moved.
@@ -81,22 +81,32 @@ impl Reporter<'_> {
         let is_changing = match view.cluster.replication_factor {
             // The last shard to switch has no replicas left to show for it.
             1 => down.is_some() || before.servers.iter().any(|shard| !shard.copies.is_empty()),
-            _ => self.operation.as_ref().is_some_and(|it| it.kind == Kind::RaiseReplicationFactor),
+            // The last shard to switch may have a group, but no leader to count its voters.
+            _ => {
+                let is_single = |shard: &str| {
+                    let group = view.observed.replication.groups.get(shard);
+                    group.is_none_or(|group| group.n_voters == 1)
+                        || before.servers.iter().any(|it| it.name == shard && it.copies.is_empty())
+                };
+                self.ring_pods().any(is_single)
+                    || down.is_some_and(|it| it.reason == reason::SERVERS_UNAVAILABLE)
+            }
         };
         let runs = |name| {
-            !view.observed.is_unreachable(name)
-                && view.observed.pods.get(name).is_some_and(|pod| pod.failure.is_none())
+            self.replaced_pod() == Some(name)
+                || !view.observed.is_unreachable(name)
+                    && view.observed.pods.get(name).is_some_and(|pod| pod.failure.is_none())
         };
         is_changing
-            && !self.was_degraded()
+            && !self.had_outage()
             && down
                 .is_none_or(|it| self.seconds_since(&it.last_transition_time) < MAX_SWITCH_SECONDS)
             && self.ring_pods().all(runs)
     }
 
-    pub(super) fn was_degraded(&self) -> bool {
-        let degraded = self.before.condition(ConditionType::Degraded);
-        degraded.is_some_and(|it| it.status == "True" && it.reason != reason::SHARED_MACHINE)
+    /// Whether the stored status has a fault. A failed reconcile says nothing about the shards.
+    pub(super) fn had_outage(&self) -> bool {
+        self.before.fault().is_some_and(|it| it != reason::RECONCILE_FAILED)
     }
 
     /// Whether a shard or a replica is down, and the current operation is not the reason.
@@ -112,15 +122,19 @@ impl Reporter<'_> {
         let stored = stored.and_then(|it| Some((it.kind, it.pod.as_deref()?, &it.start_time)));
         let planned = self.pending.replacement.as_ref().map(|(kind, pod)| (*kind, pod.as_str()));
         let is_planned = |name| planned.is_some_and(|(_, pod)| pod == name);
+        let evicted = self.evicted_pod();
+        // A drain evicts the next pod as soon as this one is back.
+        let has_ended = |pod| self.is_replaced(pod) || evicted.is_some() && self.is_back(pod);
         let (kind, pod, start) = stored
-            .filter(|(_, pod, _)| is_planned(*pod) || !self.is_replaced(pod))
-            .or_else(|| planned.or_else(|| self.evicted_pod()).map(|it| (it.0, it.1, self.now)))?;
+            .filter(|(_, pod, _)| is_planned(*pod) || !has_ended(*pod))
+            .or_else(|| planned.or(evicted).map(|it| (it.0, it.1, self.now)))?;
         let kind = match kind {
             Kind::ReplaceVolume if self.view.pending_class().is_some() => Kind::ChangeStorageClass,
             kind => kind,
         };
-        let is_routine =
-            self.seconds_since(start) < MAX_ROUTINE_SECONDS && self.is_orderly(kind, pod);
+        let is_advancing = self.view.observed.replication.advancing_pods.contains(pod);
+        let is_routine = (is_advancing || self.seconds_since(start) < MAX_ROUTINE_SECONDS)
+            && self.is_orderly(kind, pod);
         is_routine.then(|| Operation {
             kind,
             pod: Some(pod.to_owned()),
@@ -133,8 +147,9 @@ impl Reporter<'_> {
     fn evicted_pod(&self) -> Option<(Kind, &str)> {
         let (view, before) = (self.view, self.before);
         let holding = |of| before.condition(of).filter(|it| it.status == "True");
-        holding(ConditionType::Available)?;
-        if self.was_degraded() {
+        let was_replacing = before.operation.as_ref().is_some_and(|it| it.pod.is_some());
+        if before.fault().is_some() || holding(ConditionType::Available).is_none() && !was_replacing
+        {
             return None;
         }
         let ready_since = holding(ConditionType::Ready).map(|it| it.last_transition_time.0);
@@ -177,10 +192,15 @@ impl Reporter<'_> {
             (_, None) => self.now.0.as_second() - pod.changed_at < MAX_SCHEDULING_SECONDS,
         });
         let loses_data = view.is_pvc_terminating(name) && observed.replication.groups.is_empty();
-        let is_ready = |other| observed.pods.get(other).is_some_and(|pod| pod.is_ready);
+        let is_healthy = |other| {
+            let has_replicas = observed.replication.groups_on(other).next().is_some();
+            observed.pods.get(other).is_some_and(|pod| pod.is_ready)
+                && !(has_replicas && observed.is_unreachable(other))
+                && !observed.replication.failing_pods.contains(other)
+        };
         can_run
             && !loses_data
-            && self.ring_pods().all(|other| other == name || is_ready(other))
+            && self.ring_pods().all(|other| other == name || is_healthy(other))
             && observed.rollout.failed_create.is_none()
             && !self.has_broken_infrastructure()
     }

@@ -401,6 +401,8 @@ fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
     single.pod("demo-1").node_name = Some("m1".to_owned());
     single.pvc("demo-1").is_terminating = true;
     assert!(blocked(&single).contains("set spec.copies to 3, or scale down"));
+    single.cluster.spec.replicas = 2;
+    assert!(blocked(&single).contains("set spec.replicas and spec.copies to 3, or"));
     case.pvc("demo-1").is_terminating = true;
     case.set_replicas_on("demo-2", SyncState::Empty);
     assert!(blocked(&case).contains("The operator will replace the pod"));

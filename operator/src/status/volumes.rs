@@ -105,7 +105,10 @@ impl Reporter<'_> {
             let is_stopping =
                 self.replaced_pod() == Some(pod_name) && pod.is_some_and(|pod| pod.is_terminating);
             let remedy = match self.view.cluster.replication_factor {
-                1 => "To save the data, set spec.copies to 3, or scale down to remove this shard",
+                1 => &format!(
+                    "To save the data, {}, or scale down to remove this shard",
+                    self.view.cluster.replication_advice()
+                ),
                 _ => "The operator will replace the pod once the other replicas are in sync",
             };
             (is_member && !is_stopping && !self.view.has_quorum_without(pod_name)).then(|| {

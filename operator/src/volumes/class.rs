@@ -21,7 +21,7 @@ impl<'a> View<'a> {
         let class = self.pending_class()?;
         let why = match &self.observed.storage_classes {
             _ if self.cluster.replication_factor == 1 => {
-                "that takes replication; set spec.copies to 3"
+                &format!("that takes replication; {}", self.cluster.replication_advice())
             }
             None => "the operator cannot read StorageClasses; check its log and rbac.readNodes",
             Some(all) if !all.contains_key(class) => {

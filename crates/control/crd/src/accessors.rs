@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use crate::names::Names;
 use crate::{
     ACCEPT_DATA_LOSS, ConditionType, JobSettings, KvCluster, KvClusterSpec, KvClusterStatus,
-    Restore,
+    Restore, condition_reasons,
 };
 
 /// A lost volume for which the user has accepted data loss.
@@ -54,10 +54,18 @@ impl KvClusterSpec {
 }
 
 impl KvClusterStatus {
-    /// Whether the desired replication factor was 3 when the operator last wrote the status.
+    /// Whether a replication factor of 3 applied when the operator last wrote the status. That can
+    /// differ from the spec while a change is delayed.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
         self.copies.as_ref().is_some_and(|copies| copies.ends_with("/3"))
+    }
+
+    /// The reason of `Degraded`, if that is true for more than replicas that share a node.
+    #[must_use]
+    pub fn fault(&self) -> Option<&str> {
+        let degraded = self.condition(ConditionType::Degraded).filter(|it| it.status == "True")?;
+        (degraded.reason != condition_reasons::SHARED_MACHINE).then_some(&degraded.reason)
     }
 
     /// Returns the condition of the given type, if the status has one.

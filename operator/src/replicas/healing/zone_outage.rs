@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::observed::{
     KeepReason, NodeHealth, ObservedNode, ObservedVolume, ReplacementCause, ZONE,
 };
-use crate::replicas::scheduling::selects;
+use crate::replicas::scheduling::{feasible_nodes, selects};
 use crate::view::View;
 
 /// The time within which Kubernetes marks all nodes that have failed or returned together. Each has
@@ -110,13 +110,16 @@ impl View<'_> {
         };
         // Any ready node shows that the zone has outlived a deleted one. It need not have room,
         // because an autoscaler adds a node only once the old PVC is gone.
-        let is_ready_in_zone = |node: &ObservedNode| {
-            let is_own = |it| zone.map_or_else(|| !serving.contains_key(it), |zone| zone == it);
-            node.health == NodeHealth::Ready && node.labels.get(ZONE).is_some_and(is_own)
+        let is_ready_in_zone =
+            |node: &ObservedNode| node.health == NodeHealth::Ready && node.labels.get(ZONE) == zone;
+        let has_node = || match zone {
+            Some(_) => observed.nodes.values().any(is_ready_in_zone),
+            // A node that would refuse the pod may be in a zone that never had a storage pod.
+            None => feasible_nodes(observed, &self.cluster.spec.node.pod, pod_name)
+                .iter()
+                .any(|(_, node)| node.labels.get(ZONE).is_some_and(|it| !serving.contains_key(it))),
         };
-        let is_node_lost = is_local
-            && *cause == ReplacementCause::NodeGone
-            && observed.nodes.values().any(is_ready_in_zone);
+        let is_node_lost = is_local && *cause == ReplacementCause::NodeGone && has_node();
         match is_node_lost || self.destinations(pod_name).iter().any(|(_, node)| is_spare(node)) {
             true => ZoneState::Silent,
             false => ZoneState::Down,

@@ -90,7 +90,9 @@ fn a_fault_during_a_drain_is_reported_at_once() {
     let mut status = ready(&case);
     case.node("m1").is_cordoned = true;
     assert_routine(&case, "demo-1", &mut status, Kind::Drain);
-    let faults: [fn(&mut Case); 6] = [
+    let faults: [fn(&mut Case); 8] = [
+        |case| _ = case.observed.replication.reachable.remove("demo-2"),
+        |case| _ = case.observed.replication.failing_pods.insert(pod_name(2)),
         |case| case.pod("demo-2").is_ready = false,
         |case| _ = case.observed.pods.remove("demo-2"),
         |case| case.pod("demo-1").failure = Some("it keeps exiting".to_owned()),
@@ -328,4 +330,33 @@ fn an_update_is_rolling_until_its_last_pod_is_in_sync_unless_something_fails() {
     assert_eq!(advance(&case, &mut status, 599), "Rolling AsSpecified");
     assert_eq!(advance(&case, &mut status.clone(), 600), "Copying CopiesMissing");
     assert_eq!(advance(&replicated_cluster(3), &mut status, 601), "AsSpecified AsSpecified");
+}
+
+#[test]
+fn a_drain_may_follow_another_as_soon_as_its_pod_is_back() {
+    for mut case in [replicated_cluster(3), stable_cluster(3)] {
+        let mut status = ready(&case);
+        assert_routine(&case, "demo-1", &mut status, Kind::RestartPod);
+        (case.pod("demo-1").changed_at, case.pod("demo-1").is_running) = (1_000, true);
+        assert_routine(&case, "demo-2", &mut status, Kind::RestartPod);
+    }
+    let case = replicated_cluster(3);
+    let mut status = ready(&case);
+    assert_routine(&case, "demo-1", &mut status, Kind::RestartPod);
+    let [.., mut catching_up] = stages(&case, "demo-1");
+    catching_up.pod("demo-1").is_ready = true;
+    let [too_early, ..] = stages(&catching_up, "demo-2");
+    assert_eq!(advance(&too_early, &mut status, 1_002), "Copying CopiesMissing");
+}
+
+#[test]
+fn a_long_replacement_is_routine_while_it_makes_progress() {
+    let case = replicated_cluster(3);
+    let mut status = ready(&case);
+    assert_routine(&case, "demo-1", &mut status, Kind::RestartPod);
+    let [.., mut copying] = stages(&case, "demo-1");
+    copying.observed.replication.advancing_pods.insert(pod_name(1));
+    assert_eq!(advance(&copying, &mut status, 9_000), "Restarting AsSpecified");
+    copying.observed.replication.advancing_pods.clear();
+    assert_eq!(advance(&copying, &mut status, 9_001), "Copying CopiesMissing");
 }

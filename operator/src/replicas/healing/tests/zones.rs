@@ -148,3 +148,19 @@ fn a_new_zone_takes_every_pod_of_a_lost_one() {
         assert_eq!(fixture.run(AFTER_MARKING), expected);
     }
 }
+
+#[test]
+fn a_node_that_refuses_the_pod_does_not_stand_in_for_an_unknown_zone() {
+    for (is_tainted, expected) in [(true, "keep ZoneDown"), (false, "delete NodeGone")] {
+        let mut fixture = in_zones(["a", "b", "c", "d"]);
+        let case = &mut fixture.case;
+        let taint = serde_json::json!({ "key": "CriticalAddonsOnly", "effect": "NoSchedule" });
+        case.node("m3").taints.extend(is_tainted.then(|| serde_json::from_value(taint).unwrap()));
+        case.observed.volumes.insert(pod_name(1), volume_on(HOSTNAME, "m1"));
+        case.nodes().remove("m1");
+        case.pod("demo-1").node_name = None;
+        case.set_replicas_on("demo-1", SyncState::Unreachable);
+        case.observed.replication.reachable.remove("demo-1");
+        assert_eq!(fixture.run(AFTER_MARKING), expected);
+    }
+}
