@@ -14,8 +14,7 @@ fn is_ring_old() -> String {
     format!("self.status.ring.format < {}", ClusterVersion::V0_6.number())
 }
 
-/// Release 0.5.0 opens a cluster that has no `auth`. One that never had it may also lose
-/// `allowAnonymous`, as in a `helm rollback`.
+/// Release 0.5.0 opens a cluster that has no `auth`.
 pub(crate) fn login_is_stated() -> Rule {
     let rule = format!(
         "has(self.spec.auth) || has(self.spec.allowAnonymous) && self.spec.allowAnonymous || \

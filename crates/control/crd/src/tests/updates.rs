@@ -56,10 +56,11 @@ fn auth_is_not_lost_while_a_rollback_would_open_the_cluster() {
             check(OLD, &stored, next, Some("a rollback would open"));
             check(NEW, &stored, next, None);
         }
-        check(OLD, &stored, &open, None);
+        let refusal = stored["auth"]["allowRemoval"].is_null().then_some("or let anyone in");
+        check(OLD, &stored, &open, refusal);
     }
     check(OLD, &unset, &json!({ "replicas": 4 }), None);
-    check(OLD, &open, &unset, None);
+    check(OLD, &open, &unset, Some("removing allowAnonymous would lock out"));
 }
 
 #[test]
