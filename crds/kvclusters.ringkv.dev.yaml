@@ -4027,10 +4027,10 @@ spec:
           rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
         - fieldPath: .spec.auth
           message: "removing auth would lock out the clients that use its Secrets, or let anyone in: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
-          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || oldSelf.spec.auth.?allowRemoval.orValue(false) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || self.spec.?allowAnonymous.orValue(false))"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || has(self.spec.allowAnonymous) && self.spec.allowAnonymous)"
         - fieldPath: .spec.allowAnonymous
           message: "removing allowAnonymous would lock out the clients that have no password: keep it (with Helm, auth.enabled=false), or replace it with auth: {} (auth.enabled=true)"
-          rule: "!oldSelf.spec.?allowAnonymous.orValue(false) || has(self.spec.allowAnonymous) || has(self.spec.auth)"
+          rule: "!has(oldSelf.spec.allowAnonymous) || !oldSelf.spec.allowAnonymous || has(self.spec.allowAnonymous) || has(self.spec.auth)"
         - fieldPath: .spec.auth
           message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
           optionalOldSelf: true
@@ -8691,10 +8691,10 @@ spec:
           rule: "!has(self.spec.auth) || !has(self.spec.allowAnonymous) || !self.spec.allowAnonymous"
         - fieldPath: .spec.auth
           message: "removing auth would lock out the clients that use its Secrets, or let anyone in: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
-          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || oldSelf.spec.auth.?allowRemoval.orValue(false) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || self.spec.?allowAnonymous.orValue(false))"
+          rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval) || !(has(oldSelf.spec.auth.existingSecret) || has(oldSelf.spec.auth.usersSecret) || has(self.spec.allowAnonymous) && self.spec.allowAnonymous)"
         - fieldPath: .spec.allowAnonymous
           message: "removing allowAnonymous would lock out the clients that have no password: keep it (with Helm, auth.enabled=false), or replace it with auth: {} (auth.enabled=true)"
-          rule: "!oldSelf.spec.?allowAnonymous.orValue(false) || has(self.spec.allowAnonymous) || has(self.spec.auth)"
+          rule: "!has(oldSelf.spec.allowAnonymous) || !oldSelf.spec.allowAnonymous || has(self.spec.allowAnonymous) || has(self.spec.auth)"
         - fieldPath: .spec.auth
           message: "below cluster version 0.6, a rollback would open a cluster without auth: set auth: {} (with Helm, auth.enabled=true), or set allowAnonymous to true to let anyone in"
           optionalOldSelf: true
