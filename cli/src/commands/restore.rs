@@ -59,8 +59,11 @@ pub(crate) struct RestoreArgs {
     /// Succeed without restoring if the location is empty; has no effect with an ID or a time
     #[arg(long)]
     if_exists: bool,
-    /// Fail before the first write, rather than warn, if a database that was colocated is not
-    /// colocated in the cluster [env: RINGKV_REQUIRE_COLOCATION=true]
+    /// Spread a database that was colocated over all shards, unless the cluster colocates it [env:
+    /// RINGKV_REQUIRE_COLOCATION=false]
+    #[arg(long, conflicts_with = "require_colocation")]
+    spread: bool,
+    /// Keep such a database colocated, which is the default
     #[arg(long)]
     require_colocation: bool,
     #[command(flatten)]
@@ -109,7 +112,8 @@ impl RestoreArgs {
             replace_libraries: self.databases.replace_libraries,
             databases: self.databases.map()?,
             require_colocation: self.require_colocation
-                || std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_some_and(|it| it == "true"),
+                || !self.spread
+                    && std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_none_or(|it| it != "false"),
         })
     }
 }

@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use resp::commands::Role;
 use ring::RangeSet;
 use shard_api::{
-    ClientError, ClusterCut, ClusterSnapshot, Committed, Confirmation, HoldRequest, MarkerRequest,
-    PageQuery, Problem, ShardClient, ShardSnapshot, SnapshotId, SnapshotRequest,
+    AcceptedLoss, ClientError, ClusterCut, ClusterSnapshot, Committed, Confirmation, HoldRequest,
+    MarkerRequest, PageQuery, Problem, ShardClient, ShardSnapshot, SnapshotId, SnapshotRequest,
 };
 use shell::clock::{Clock as _, SystemClock};
 use shell::rng::{OsRng, Rng as _};
@@ -110,6 +110,8 @@ pub(super) async fn take_cut(
         colocated_databases: Some(table.colocated),
         // The table predates the barrier, so this is also true if the restore ended meanwhile.
         restoring: table.is_restoring,
+        // A table that predates a loss has the lost shard, which no barrier can hold.
+        losses: table.document.as_deref().map(AcceptedLoss::listed_in),
         created_at_ms: progress.held_at_ms,
         pause_us,
         shards: parts.collect(),

@@ -322,6 +322,15 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         ],
     ),
     // Continuous backup.
+    (
+        &[
+            Bug::LatestIgnoresPoints,
+            Bug::LossLeavesWithShard,
+            Bug::LimitRefusesRestore,
+            Bug::RestoreAdmitsClients,
+        ],
+        &[Unit("cli", "a_restore_that_succeeds_equals_the_model")],
+    ),
     (&[Bug::MarkerJoinsLaterWrites], &[Unit("store", "a_marker_ends_its_log_entry")]),
     (
         &[Bug::ArchiveSkipsEntries],

@@ -240,6 +240,14 @@ bugs! {
     BaseOutlivesGap = "base-outlives-gap",
     /// A base counts as soon as its pages are stored, even if they are newer than the cut.
     BaseIgnoresMarkers = "base-ignores-markers",
+    /// A restore without a time takes the last ordinary backup, although restore points are newer.
+    LatestIgnoresPoints = "latest-ignores-points",
+    /// An accepted loss is forgotten once its shard has left the ring.
+    LossLeavesWithShard = "loss-leaves-with-shard",
+    /// A database's limit refuses the restore of what the database has held.
+    LimitRefusesRestore = "limit-refuses-restore",
+    /// Clients can write to an empty database while a restore fills it.
+    RestoreAdmitsClients = "restore-admits-clients",
     /// A full volume does not delete the log that it retains for an archiver.
     RetainedLogFillsDisk = "retained-log-fills-disk",
     /// An older transaction waits for a younger one, so the two can deadlock.

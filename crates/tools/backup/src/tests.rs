@@ -42,6 +42,7 @@ fn draft<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, n_shards: u128) 
         instance: None,
         colocated_databases: None,
         restoring: false,
+        losses: None,
         created_at_ms: day * DAY_MS,
         pause_us: 0,
         shards: (0..n_shards).map(shard).collect(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use handoff::Incarnation;
-use ring::{DatabaseSet, Point, RangeSet, RingRange};
+use ring::{DatabaseSet, Point, RangeSet, RingDocument, RingRange};
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
@@ -88,12 +88,38 @@ pub struct ClusterSnapshot {
     /// Whether the cluster was created for a restore that has not finished. If so, the snapshot may
     /// lack any of the keys, and must not be stored as a backup.
     pub restoring: bool,
+    /// The newest [`MAX_LISTED_LOSSES`] losses that were accepted before the instant, oldest first.
+    /// A router of release 0.5.0 does not tell.
+    pub losses: Option<Vec<AcceptedLoss>>,
     /// The instant, in Unix milliseconds on the router's clock.
     pub created_at_ms: u64,
     /// The longest time for which a shard held its clients' commands, in microseconds.
     pub pause_us: u64,
     /// The shards that own ranges, sorted by name. Their ranges cover the ring exactly once.
     pub shards: Vec<ShardSnapshot>,
+}
+
+/// The maximum number of losses in a [`ClusterSnapshot`].
+pub const MAX_LISTED_LOSSES: usize = 256;
+
+/// A volume whose data has been given up. The ring document keeps this record for good.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AcceptedLoss {
+    /// The name of the shard.
+    pub shard: String,
+    /// The incarnation of the volume, as 32 hexadecimal digits.
+    pub incarnation: String,
+}
+
+impl AcceptedLoss {
+    /// The losses that a snapshot under this document lists.
+    pub fn listed_in(document: &RingDocument) -> Vec<Self> {
+        let n_omitted = document.dead.len().saturating_sub(MAX_LISTED_LOSSES);
+        let listed = document.dead.iter().skip(n_omitted);
+        listed
+            .map(|it| Self { shard: it.name.clone(), incarnation: it.incarnation.clone() })
+            .collect()
+    }
 }
 
 /// One shard's part of a [`ClusterSnapshot`].
