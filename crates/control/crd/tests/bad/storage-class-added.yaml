@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  copies: 1
   storage:
     size: 1Gi
 ---
@@ -12,6 +13,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  copies: 1
   storage:
     size: 1Gi
     class: slow

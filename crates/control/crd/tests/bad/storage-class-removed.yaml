@@ -4,6 +4,7 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  copies: 1
   storage:
     class: fast
 ---
@@ -12,5 +13,6 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  copies: 1
   storage:
     size: 10Gi
