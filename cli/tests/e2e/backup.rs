@@ -6,6 +6,7 @@ mod damage;
 mod drill;
 mod instant;
 mod kills;
+mod model;
 mod round_trip;
 mod s3;
 

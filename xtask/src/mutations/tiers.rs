@@ -488,14 +488,4 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
 ];
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_bug_has_one_entry_and_only_the_model_checks_its_own_bugs() {
-        for &bug in Bug::ALL {
-            assert_eq!(CHECKS.iter().filter(|(bugs, _)| bugs.contains(&bug)).count(), 1, "{bug}");
-            assert!(!bug.is_model_only() || matches!(required_checks(bug), [Model(..)]), "{bug}");
-        }
-    }
-}
+mod tests;
