@@ -6,7 +6,6 @@ use std::process::{Child, Command, Stdio};
 
 mod archiver;
 #[cfg(feature = "cloud")]
-mod bucket;
 mod bulk;
 mod certs;
 mod chart_schema;

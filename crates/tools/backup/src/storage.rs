@@ -111,7 +111,8 @@ impl Storage {
         })
     }
 
-    /// Lists the subdirectories of a directory. Only the location itself must exist.
+    /// Lists the subdirectories of a directory. Only the location itself must exist. Even in a
+    /// bucket, they may be empty.
     pub(crate) async fn directories(&self, path: &str) -> Result<Vec<String>, Error> {
         match dispatch!(self.directories(path)) {
             Err(StorageProblem::NotFound) if !path.is_empty() => Ok(Vec::new()),
@@ -147,13 +148,9 @@ impl Storage {
         }
     }
 
-    /// Removes a directory if it is empty. A bucket has no empty directories.
+    /// Removes a directory if it is empty, and if the storage allows that.
     pub(crate) async fn remove_if_empty(&self, path: &str) {
-        match &self.backend {
-            Backend::Directory(directory) => directory.remove_if_empty(path).await,
-            #[cfg(feature = "cloud")]
-            Backend::Bucket(_) => {}
-        }
+        dispatch!(self.remove_if_empty(path));
     }
 
     pub(crate) fn unusable(&self, path: &str, defect: Defect) -> Error {

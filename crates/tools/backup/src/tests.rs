@@ -1,5 +1,8 @@
 //! Backups in real directories. The pages are given here; the end-to-end tests use a cluster.
 
+#[cfg(feature = "cloud")]
+mod buckets;
+
 use std::cell::{Cell, RefCell};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

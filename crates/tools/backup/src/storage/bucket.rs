@@ -6,22 +6,22 @@ mod hedge;
 mod problem;
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use self::hedge::{hedged, may_hedge, patience};
-use self::problem::classify;
+use self::hedge::{Hedger, may_hedge, patience};
+use self::problem::{Failure, classify};
 use super::{Files, MAX_LISTED_FILES, StorageOptions};
 use crate::error::{Error, StorageProblem};
 use crate::location::Provider;
 
-/// How long a request is retried while storage that has worked before is unavailable.
+/// How long a request is retried while the storage is busy, or is down after it has worked.
 const MAX_OUTAGE: Duration = Duration::from_secs(5 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -38,6 +38,7 @@ pub(super) struct Bucket {
     prefix: String,
     /// Until a request has succeeded, a wrong endpoint is more likely than an outage.
     has_responded: AtomicBool,
+    hedger: Hedger,
 }
 
 impl Bucket {
@@ -56,6 +57,7 @@ impl Bucket {
             options: options.clone(),
             prefix: prefix.to_owned(),
             has_responded: AtomicBool::new(false),
+            hedger: Hedger::new(),
         })
     }
 
@@ -64,25 +66,25 @@ impl Bucket {
     }
 
     pub(super) async fn put(&self, path: &str, data: Bytes) -> Result<()> {
-        let result = self.upload(path, &data).await;
-        // A write-once bucket refuses to repeat an upload whose response was lost.
-        if matches!(result, Err(StorageProblem::Denied(_) | StorageProblem::Other(_)))
-            && self.get(path, data.len() as u64).await.is_ok_and(|stored| stored[..] == data[..])
-        {
-            return Ok(());
-        }
-        result
-    }
-
-    async fn upload(&self, path: &str, data: &Bytes) -> Result<()> {
-        let path = &self.path(path)?;
+        let (object, n_bytes) = (&self.path(path)?, data.len());
         let send = || async {
             let store = self.checksumming.get().unwrap_or(&self.store);
-            store.put(path, data.clone().into()).await.map(drop).map_err(classify)
+            let Err(failure) = store.put(object, data.clone().into()).await.map_err(classify)
+            else {
+                return Ok(());
+            };
+            // A write-once bucket refuses to repeat an upload whose response was lost.
+            let is_stored =
+                matches!(failure.problem, StorageProblem::Denied(_) | StorageProblem::Other(_))
+                    && self.get(path, n_bytes as u64).await.is_ok_and(|it| it[..] == data[..]);
+            if is_stored { Ok(()) } else { Err(failure) }
         };
-        let n_bytes = data.len();
         let put = || async {
-            if may_hedge(n_bytes) { hedged(patience(n_bytes), send).await } else { send().await }
+            if may_hedge(n_bytes) {
+                self.hedger.run(patience(n_bytes), send).await
+            } else {
+                send().await
+            }
         };
         match self.retry(put).await {
             Err(StorageProblem::ChecksumRequired) => {
@@ -106,17 +108,24 @@ impl Bucket {
 
     pub(super) async fn get(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         let path = &self.path(path)?;
+        let request = || async { self.store.get(path).await.map_err(classify) };
+        let n_stalls = AtomicU32::new(0);
         self.retry(|| async {
-            let object = hedged(patience(0), || self.store.get(path)).await.map_err(classify)?;
+            let object = self.hedger.run(patience(0), request).await?;
+            self.has_responded.store(true, Ordering::Relaxed);
             let mut data = Vec::with_capacity(object.meta.size.min(max_bytes) as usize);
             let mut body = object.into_stream();
-            while let Some(part) = body.try_next().await.map_err(classify)? {
+            // Doubles with each stall, so that storage that is merely slow still succeeds.
+            let max_stall = patience(0) * 2_u32.saturating_pow(n_stalls.load(Ordering::Relaxed));
+            while let Ok(part) = timeout(max_stall, body.try_next()).await {
+                let Some(part) = part.map_err(classify)? else { return Ok(data) };
                 if (data.len() + part.len()) as u64 > max_bytes {
-                    return Err(StorageProblem::TooLarge);
+                    return Err(StorageProblem::TooLarge.into());
                 }
                 data.extend_from_slice(&part);
             }
-            Ok(data)
+            n_stalls.fetch_add(1, Ordering::Relaxed);
+            Err(StorageProblem::Unavailable("the download has stalled".to_owned()).into())
         })
         .await
     }
@@ -137,7 +146,7 @@ impl Bucket {
                     files.extend(object.location.filename().map(|name| (name.into(), object.size)));
                 }
                 if files.len() > MAX_LISTED_FILES {
-                    return Err(StorageProblem::TooLarge);
+                    return Err(StorageProblem::TooLarge.into());
                 }
             }
             Ok(files)
@@ -150,25 +159,43 @@ impl Bucket {
         self.retry(|| async { self.store.delete(path).await.map_err(classify) }).await
     }
 
+    /// Azure's hierarchical namespace keeps an empty directory, which looks like an empty object.
+    /// Other providers' directories vanish by themselves, or cannot be deleted as objects.
+    pub(super) async fn remove_if_empty(&self, path: &str) {
+        if let (Provider::Azure, Ok(directory)) = (self.provider, self.path(path))
+            && self.store.head(&directory).await.is_ok_and(|it| it.size == 0)
+            && self.files(path).await.is_ok_and(|files| files.is_empty())
+        {
+            // This fails if it has subdirectories, and then it should stay.
+            let _ = self.delete(path).await;
+        }
+    }
+
     fn path(&self, path: &str) -> Result<Path> {
         Path::parse(format!("{}/{path}", self.prefix))
             .map_err(|error| StorageProblem::Other(format!("{error}; check the location")))
     }
 
-    async fn retry<T, F: Future<Output = Result<T>>>(&self, request: impl Fn() -> F) -> Result<T> {
+    async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
         let deadline = Instant::now() + MAX_OUTAGE;
         loop {
-            match request().await {
-                Err(StorageProblem::Unavailable(_))
-                    if self.has_responded.load(Ordering::Relaxed) && Instant::now() < deadline =>
-                {
-                    sleep(RETRY_INTERVAL).await;
+            let failure = match request().await {
+                Ok(response) => {
+                    self.has_responded.store(true, Ordering::Relaxed);
+                    return Ok(response);
                 }
-                result => {
-                    self.has_responded.fetch_or(result.is_ok(), Ordering::Relaxed);
-                    return result;
-                }
+                Err(failure) => failure,
+            };
+            self.hedger.observe(&failure);
+            let is_outage = matches!(failure.problem, StorageProblem::Unavailable(_))
+                && self.has_responded.load(Ordering::Relaxed);
+            if !(failure.is_busy || is_outage) || Instant::now() >= deadline {
+                return Err(failure.problem);
             }
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
