@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use backup::{Environment, Error, Key, Location, Storage, StorageOptions, StorageProblem};
 use clap::Args;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use shell::exit;
 
 use crate::failure::Failure;
@@ -19,8 +19,13 @@ use crate::output::terminal::Terminal;
 
 /// Applies to key files and CA files. A bundle of all public CAs has about 200 KiB.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Kubernetes truncates a longer termination message, which would make it invalid JSON.
-const MAX_RESULT_BYTES: usize = 4 << 10;
+/// Kubernetes divides 12 KiB among the termination messages of all containers of a pod, including
+/// injected ones, and truncates a longer message, which would make it invalid JSON.
+const MAX_RESULT_BYTES: usize = 1_000;
+/// An error or the warnings keep about this much, even if other fields must go instead.
+const MIN_MESSAGE_BYTES: usize = 400;
+/// The fields of a result that the operator reads.
+const ESSENTIAL_FIELDS: [&str; 6] = ["id", "keys", "bytes", "warnings", "error", "colocate"];
 
 /// The help text of the positional argument.
 pub(crate) const LOCATION_HELP: &str =
@@ -101,7 +106,7 @@ pub(crate) struct JobArgs {
     /// Fail if the command has not finished after this time
     #[arg(long, value_name = "N", value_parser = Unit::Seconds.at_least::<u32>(1))]
     timeout_seconds: Option<u32>,
-    /// Also write the result or the error to this file, as JSON of at most 4 KiB
+    /// Also write the result or the error to this file, as JSON of less than 1 KiB
     #[arg(long, value_name = "FILE")]
     result_file: Option<PathBuf>,
     /// Print the result as JSON
@@ -160,23 +165,43 @@ fn write_result(path: &Path, json: &str) -> anyhow::Result<()> {
     Ok(fs::write(path, json)?)
 }
 
-/// Encodes a result within [`MAX_RESULT_BYTES`]. Only an error message and the lists of pruned
-/// backups and of warnings can be long, so their ends are dropped.
-fn shorten(mut result: serde_json::Value) -> String {
-    use serde_json::Value::{Array, String};
-    loop {
-        let json = result.to_string();
-        let length = |field: &&str| result.get(*field).map(|it| it.to_string().len());
-        let field =
-            ["error", "pruned", "warnings"].into_iter().max_by_key(length).unwrap_or_default();
-        match result.get_mut(field).filter(|_| json.len() > MAX_RESULT_BYTES) {
-            Some(String(text)) if !text.is_empty() => {
-                *text = text.chars().take(text.chars().count() * 3 / 4).collect();
-            }
-            Some(Array(ids)) if !ids.is_empty() => ids.truncate(ids.len() * 3 / 4),
-            _ => return json,
+/// Encodes a result within [`MAX_RESULT_BYTES`].
+fn shorten(mut result: Value) -> String {
+    while result.to_string().len() > MAX_RESULT_BYTES
+        && result.as_object_mut().and_then(drop_least_important).is_some()
+    {}
+    result.to_string()
+}
+
+/// Drops the end of the list of pruned backups, or else of a long error or the warnings, or else
+/// the largest field that is not essential. Returns `None` if there is nothing left to drop.
+fn drop_least_important(fields: &mut Map<String, Value>) -> Option<()> {
+    let size = |value: &Value| value.to_string().len();
+    if let Some(Value::Array(ids)) = fields.get_mut("pruned")
+        && !ids.is_empty()
+    {
+        ids.truncate(ids.len() * 3 / 4);
+        return Some(());
+    }
+    for name in ["error", "warnings"] {
+        if let Some(message) = fields.get_mut(name).filter(|it| size(it) > MIN_MESSAGE_BYTES) {
+            return drop_end(message);
         }
     }
+    let optional = fields.iter().filter(|(name, _)| !ESSENTIAL_FIELDS.contains(&name.as_str()));
+    let largest = optional.max_by_key(|(_, value)| size(value))?.0.clone();
+    fields.remove(&largest).map(drop)
+}
+
+/// Shortens a text or a list of texts. A list keeps the start of its first text.
+fn drop_end(message: &mut Value) -> Option<()> {
+    match message {
+        Value::Array(texts) if texts.len() > 1 => texts.truncate(texts.len() * 3 / 4),
+        Value::Array(texts) => drop_end(texts.first_mut()?)?,
+        Value::String(text) => *text = text.chars().take(text.chars().count() * 7 / 8).collect(),
+        _ => return None,
+    }
+    Some(())
 }
 
 /// Runs a command to completion. It does not wait for blocking threads afterwards, so that a hung
@@ -216,14 +241,29 @@ mod tests {
     fn a_long_result_is_shortened_to_valid_json() {
         let small = json!({"id": "new", "pruned": ["old"]});
         assert_eq!(shorten(small.clone()), small.to_string());
-        for long in [
-            json!({"id": "new", "pruned": vec!["old"; 9_000]}),
-            json!({"id": "new", "pruned": [], "warnings": vec!["old"; 9_000]}),
-            json!({"error": "é\n".repeat(9_000)}),
+        let long_text = "é\n\u{1}".repeat(9_000);
+        for (name, long) in [
+            ("pruned", json!(vec!["old"; 9_000])),
+            ("warnings", json!(vec!["old"; 9_000])),
+            ("warnings", json!([long_text, "second"])),
+            ("error", json!(long_text)),
+            ("cluster_name", json!(long_text)),
         ] {
-            let text = shorten(long.clone());
-            assert!((MAX_RESULT_BYTES / 2..=MAX_RESULT_BYTES).contains(&text.len()));
-            assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap()["id"], long["id"]);
+            let mut result = json!({
+                "id": "new", "keys": 1, "bytes": 2, "colocate": [3], "seconds": 4, "warnings": ["w"]
+            });
+            result[name] = long;
+            let text = shorten(result.clone());
+            assert!(text.len() < 1 << 10, "{name}: {text}");
+            let short: Value = serde_json::from_str(&text).unwrap();
+            for field in ["id", "keys", "bytes", "colocate", "seconds"] {
+                assert_eq!(short[field], result[field], "{name}: {text}");
+            }
+            for message in ["/warnings/0", "/error"] {
+                let [kept, whole] = [&short, &result]
+                    .map(|it| it.pointer(message).and_then(Value::as_str).unwrap_or_default());
+                assert!(whole.starts_with(kept) && kept.len() >= whole.len().min(200), "{text}");
+            }
         }
     }
 
