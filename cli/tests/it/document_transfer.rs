@@ -38,3 +38,37 @@ async fn a_document_returns_from_a_backup_and_from_an_export() {
     }
     cluster.stop();
 }
+
+#[tokio::test]
+async fn an_export_fails_and_names_a_document_that_redis_could_not_load() {
+    let cluster = Cluster::start("--shards 1");
+    let insert = async |database, key, n_levels| {
+        let value = Value::Json(("[".repeat(n_levels) + &"]".repeat(n_levels)).into());
+        let entry = Entry { value, ..string(database, key, "", None) };
+        client(&cluster).write(&[Write::Insert(entry)]).await.expect("written");
+    };
+    insert(0, "loadable", 127).await;
+    insert(3, "deep", 128).await;
+    let output = cluster.command("export dump.rdb --db 0,3:1").output().expect("an output");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains(r#""deep" in database 3"#), "{error}");
+    // This would fail if the first export had left its file.
+    cluster.run("export dump.rdb --db 0");
+    cluster.run("export valkey.rdb --valkey");
+    cluster.stop();
+}
+
+#[test]
+fn an_export_fails_and_names_a_library_that_redis_could_not_load() {
+    let cluster = Cluster::start("--shards 1");
+    let load =
+        r##"FUNCTION LOAD "#!lua name=shop\nserver.register_function('f', function() end)""##;
+    assert_eq!(cluster.send_commands(load), "$4\r\nshop\r\n");
+    for command in ["export dump.rdb", "export dump.rdb --db 0"] {
+        let output = cluster.command(command).output().expect("an output");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("name=shop"), "{error}");
+    }
+    cluster.run("export dump.rdb --valkey");
+    cluster.stop();
+}

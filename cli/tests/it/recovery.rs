@@ -178,8 +178,7 @@ async fn a_copy_of_a_half_imported_cluster_says_so() {
     assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
     assert_fails(&cluster, "restore saved --if-exists", "unfinished import");
     assert_warns(&run(&cluster, "backup saved"), "import");
-    let exported = cluster.command("export dump.rdb").output().unwrap();
-    assert!(String::from_utf8_lossy(&exported.stderr).contains("warning: an import"));
+    assert_fails(&cluster, "export dump.rdb", "import --abandon");
     cluster.send_commands("FLUSHALL");
     assert_warns(&run(&cluster, "restore saved"), "import");
     cluster.stop();

@@ -119,6 +119,34 @@ pub enum Error {
     /// The databases that this option selects for an export are empty.
     #[error("{0} selects no keys, so nothing was exported; `ringkv status` lists the databases")]
     NothingSelected(String),
+    /// An export would lack the keys that an import has yet to copy.
+    #[error(
+        "an import into the cluster has not finished, so the export could lack keys; finish the \
+         import, or end it with `ringkv import --abandon`, which keeps the imported keys"
+    )]
+    ImportUnfinished,
+    /// Redis would refuse the whole exported file because of this JSON document.
+    #[error(
+        "key {} in database {database} is a JSON document with more than {limit} levels, so Redis \
+         could not load the file; flatten or delete it, or export for Valkey 9 with --valkey",
+        escape_key(.key)
+    )]
+    TooDeepForRedis {
+        /// The key's database in the cluster.
+        database: u32,
+        /// The key.
+        key: Bytes,
+        /// The most levels that Redis loads.
+        limit: usize,
+    },
+    /// The server would refuse the whole exported file because of this function library.
+    #[error("the function library {header} would keep the file from loading: {problem}")]
+    UnloadableLibrary {
+        /// The first line of its source, quoted.
+        header: String,
+        /// The cause and its remedy.
+        problem: &'static str,
+    },
     /// The exported file could not be written.
     #[error("cannot write the file: {0}; check the free space on its volume")]
     Output(io::Error),
