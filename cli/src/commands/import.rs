@@ -33,7 +33,8 @@ pub(crate) struct ImportArgs {
                 rediss:// uses TLS"
     )]
     source: Option<PathBuf>,
-    /// List what does not fit, without writing. Needs no cluster
+    /// List what does not fit or behaves differently, without writing. Needs no cluster, but
+    /// compares the settings and libraries with those of the one at --url
     #[arg(long, conflicts_with = "follow")]
     check: bool,
     /// Keep copying the server's changes until `ringkv import --finish`
@@ -48,6 +49,9 @@ pub(crate) struct ImportArgs {
     /// Finish with a warning instead of failing if the cluster differs from the source
     #[arg(long, conflicts_with_all = ["check", "follow"])]
     allow_differences: bool,
+    /// Leave the cluster's settings as they are, and only warn if they differ from the source's
+    #[arg(long, conflicts_with_all = ["finish", "abandon"])]
+    keep_settings: bool,
     /// Leave out what does not fit, and list it in this file as JSON lines
     #[arg(long, value_name = "FILE")]
     skip_unsupported: Option<PathBuf>,
@@ -77,7 +81,8 @@ pub(crate) struct ImportArgs {
         "db", "replace_libraries",
     ])]
     finish: bool,
-    /// End an unfinished import whose importer has stopped, and keep the cluster's keys as they are
+    /// Give up an unfinished import whose importer has stopped, and open its databases to clients
+    /// with the keys that they have
     #[arg(long, conflicts_with_all = [
         "source", "check", "follow", "finish", "db", "overwrite", "allow_differences",
         "replace_libraries",
@@ -103,8 +108,12 @@ Examples:
   ringkv import redis://jobs:6379 --db 0:2   copy only database 0, into database 2
   ringkv import rediss://old:6380 --source-ca-file old-ca.crt
 
-An import stops at the first key that does not fit, unless --skip-unsupported is given. If it is
-interrupted, run the same command again. To colocate a database, do so beforehand.";
+An import stops at the first key that does not fit, unless --skip-unsupported is given. It gives
+its databases the source's keyspace notifications, JSON commands and answer to CLUSTER. To colocate
+a database, do so beforehand.
+
+Until the import has finished, clients get LOADING in its databases. With --follow, they can read,
+but not write. If it is interrupted, run the same command again, or give up with --abandon.";
 
 enum Source<'a> {
     File(&'a Path),
@@ -125,12 +134,22 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let (mut options, progress, started) =
         (options(args, source.as_ref())?, Progress::new(), Instant::now());
     if let Some(source) = source.as_ref().filter(|_| args.check) {
-        let checked = block_on(with_progress(&progress, async {
-            match source {
-                Source::File(path) => import::check_file(path, &options, &progress).await,
-                Source::Server(url) => import::check_server(url, &options, &progress).await,
-            }
-        }))?;
+        let client = args.cluster.url.as_ref().map(|_| ClusterClient::from_options(&args.cluster));
+        let cluster = client.transpose()?.map(|client| client.bulk());
+        let checked = block_on(with_progress(
+            &progress,
+            Box::pin(async {
+                let cluster = cluster.as_ref();
+                match source {
+                    Source::File(path) => {
+                        import::check_file(cluster, path, &options, &progress).await
+                    }
+                    Source::Server(url) => {
+                        import::check_server(cluster, url, &options, &progress).await
+                    }
+                }
+            }),
+        ))?;
         return report_check(args, checked, &progress, started.elapsed());
     }
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
@@ -161,8 +180,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         warn(&format!("the cluster is not an exact copy of the source: {difference}"));
     } else if result.source_had_writes {
         warn(
-            "the source had writes during the import; the comparison found none in the imported \
-             databases, but it can miss some; to import a server that is in use, pass --follow",
+            "the source had writes during the import; all imported keys were equal afterwards, but \
+             later writes are not copied; to import a server that is in use, pass --follow",
         );
     }
     if result.already_finished && args.finish {
@@ -245,6 +264,7 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
         overwrite: args.overwrite,
         replace_libraries: args.databases.replace_libraries,
         allow_differences: args.allow_differences,
+        keep_settings: args.keep_settings,
         ..Options::default()
     };
     if let Some(bytes) = args.max_value_bytes {

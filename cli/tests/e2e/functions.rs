@@ -48,13 +48,17 @@ fn libraries_are_durable_and_are_backed_up_exported_and_imported() -> Result<()>
         load(&mut server.client().await?, 3).await?;
         let import = Ringkv::new(["import", &format!("redis://{}", server.address)]);
         let import = import.arg("--source-password-file").arg(server.password_file()).url(&cluster);
-        let result = import.clone().arg("--db=0:5").json().await?;
-        let warnings = result["warnings"].to_string();
-        ensure!(warnings.contains("left out") && warnings.contains("no keys in database 0"));
-        client.require("FCALL f 0", "2").await?;
-        client.require("FLUSHALL", "OK").await?;
         server.client().await?.require("SET a 1", "OK").await?;
-        ensure!(import.json().await?["warnings"].to_string().contains("--discovery off"));
+        let partial = import.clone().arg("--db=0:5");
+        for command in [import, partial.clone(), partial.clone().arg("--check")] {
+            let message = command.failure().await?;
+            ensure!(message.contains("--replace-libraries"), "{message}");
+        }
+        client.require("FCALL f 0", "2").await?;
+        client.require("SELECT 5", "OK").await?;
+        client.require("DBSIZE", "0").await?;
+        let result = partial.args(["--db=1:6", "--replace-libraries"]).json().await?;
+        ensure!(result["warnings"].to_string().contains("no keys in database 1"), "{result}");
         client.require("FCALL f 0", "3").await
     })
 }

@@ -8,6 +8,7 @@ mod files;
 mod redis_cluster;
 mod safety;
 mod servers;
+mod settings;
 
 use std::time::Duration;
 

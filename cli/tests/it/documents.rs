@@ -82,7 +82,7 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
     cluster.run("export documents.rdb");
     let restore = back_up(&cluster);
     let restore_old = format!("restore {OLD_BACKUP}");
-    for (preparation, command, is_on, warns) in [
+    for (preparation, command, is_on, fails) in [
         ("PING", format!("{restore_old} --overwrite"), true, false),
         ("FLUSHALL", restore_old, false, false),
         ("PING", format!("{restore} --overwrite"), false, true),
@@ -92,12 +92,14 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
     ] {
         let was_on = has_documents(&cluster);
         cluster.send_commands(preparation);
+        if fails {
+            let output = cluster.command(&command).output().unwrap();
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && !has_documents(&cluster), "{message}");
+            assert!(message.contains("CONFIG SET json-documents 'yes'"), "{message}");
+            continue;
+        }
         let warnings = warnings(&cluster, &command);
-        assert_eq!(
-            warnings.contains("json-documents stays as it is"),
-            warns,
-            "{command}: {warnings}"
-        );
         assert_eq!(warnings.contains("set json-documents to"), is_on != was_on, "{warnings}");
         assert_eq!(has_documents(&cluster), is_on, "{command}");
     }

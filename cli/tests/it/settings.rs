@@ -96,12 +96,16 @@ fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
     new.run("export dump.rdb");
     let mut older = Cluster::start(OPTIONS);
     older.restart_with_ring(|ring| ring.initial_version = None);
-    for command in [back_up(&new), format!("import {}/dump.rdb", new.dir.path().display())] {
-        new.send_commands("FLUSHALL");
-        older.send_commands("FLUSHALL");
-        assert_eq!(warnings(&new, &command), "[]");
-        assert!(warnings(&older, &command).contains("--discovery off"), "{command}");
-    }
+    let import = format!("import {}/dump.rdb", new.dir.path().display());
+    assert!(!older.command(&import).output().unwrap().status.success());
+    assert!(
+        warnings(&older, &format!("{import} --keep-settings")).contains("standalone-databases")
+    );
+    let restore = back_up(&new);
+    new.send_commands("FLUSHALL");
+    older.send_commands("FLUSHALL");
+    assert_eq!(warnings(&new, &restore), "[]");
+    assert!(warnings(&older, &restore).contains("--discovery off"));
     assert_eq!(answering(&new.local), [0]);
     assert_eq!(answering(&older.local), [0, 1, 2, 3]);
     new.stop();

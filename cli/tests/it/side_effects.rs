@@ -136,6 +136,18 @@ fn a_restore_or_an_import_changes_only_what_it_reports() {
             });
             fill(client, "new", ["shop", "after_rename"], &shapes);
             let before = keys(client);
+            let is_import = command.starts_with("import");
+            if is_import {
+                assert!(!cluster.command(command).output().unwrap().status.success(), "{command}");
+                assert_eq!(
+                    (keys(client), client.call("FCALL a 0")),
+                    (before.clone(), "new".into())
+                );
+                assert_eq!(client.call("FUNCTION DELETE after_rename"), "OK");
+                if !command.contains("--replace-libraries") {
+                    assert_eq!(client.call("FUNCTION DELETE shop"), "OK");
+                }
+            }
             let report: Value =
                 serde_json::from_str(&cluster.run(&format!("{command} --json"))).unwrap();
             let context = format!("seed {seed}, {command}: {report}");
@@ -144,8 +156,12 @@ fn a_restore_or_an_import_changes_only_what_it_reports() {
             assert_eq!(after, expected(command, &source, before), "{context}");
             assert_eq!(report["written"], n_changed, "{context}");
 
-            let replaces = matches!(command, "restore BACKUP --overwrite" | "import FILE")
-                || command.contains("--replace-libraries");
+            if is_import {
+                assert_eq!(["FCALL a 0", "FCALL b 0"].map(|it| client.call(it)), ["old"; 2]);
+                continue;
+            }
+            let replaces =
+                command == "restore BACKUP --overwrite" || command.contains("--replace-libraries");
             let reads_libraries = replaces || !command.contains("--only");
             let warnings = report["warnings"].to_string();
             assert_eq!(client.call("FCALL a 0") == "old", replaces, "{context}");

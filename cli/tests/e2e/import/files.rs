@@ -39,7 +39,8 @@ fn files_and_payloads_of_redis_and_valkey_are_accepted() -> Result<()> {
             contents::require_equal(&contents::read(&mut client).await?, &sample)?;
 
             run(&mut client, "DEL twin").await?;
-            assert_eq!(import.json().await?["already_finished"], true);
+            let repeated = import.arg("--allow-differences").json().await?;
+            assert_eq!(repeated["already_finished"], true);
             client.require("EXISTS twin", "0").await?;
 
             run(&mut client, "FLUSHALL").await?;
@@ -70,6 +71,31 @@ fn a_file_of_a_newer_version_is_imported_with_a_warning() -> Result<()> {
             ensure!(warnings.contains("RDB version 99"), "{warnings}");
         }
         cluster.client().await?.require("GET a", "1").await
+    })
+}
+
+#[test]
+fn a_document_whose_number_would_be_rounded_is_unsupported() -> Result<()> {
+    scenario(async {
+        let cluster = target().await?;
+        let file = tempfile::NamedTempFile::new()?;
+        let mut bytes = b"VALKEY080".to_vec();
+        for (key, text) in [(b'a', "[19.90]"), (b'b', "[123456789012345678901]")] {
+            // The type of a module, the key, the ID of JSON, and the text.
+            bytes.extend([7, 1, key].iter().chain(b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05"));
+            bytes.extend([u8::try_from(text.len())?].iter().chain(text.as_bytes()).chain(&[0]));
+        }
+        fs::write(&file, [&bytes[..], b"\xff\0\0\0\0\0\0\0\0"].concat())?;
+        let import = import(file.path()).url(&cluster).arg("--db=0:1");
+        require_failure(&import.clone().arg("--check"), "1 unsupported item").await?;
+        require_failure(&import, "key \"b\" in database 0: the JSON document has a number").await?;
+        let list = tempfile::NamedTempFile::new()?;
+        let summary = import.arg("--skip-unsupported").arg(list.path()).json().await?;
+        ensure!(summary["warnings"].to_string().contains("Valkey's JSON"), "{summary}");
+        let mut client = cluster.client().await?;
+        run(&mut client, "SELECT 1").await?;
+        client.require("JSON.GET a", "[19.9]").await?;
+        client.require("EXISTS b", "0").await
     })
 }
 
@@ -106,7 +132,7 @@ fn a_bad_file_or_a_cluster_with_other_keys_is_refused_before_anything_is_written
 }
 
 #[test]
-fn a_repeated_import_refills_an_empty_cluster_and_reports_an_emptied_database() -> Result<()> {
+fn a_repeated_import_refills_an_empty_cluster_and_fails_if_the_keys_have_changed() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
         let cluster = target().await?;
@@ -114,11 +140,10 @@ fn a_repeated_import_refills_an_empty_cluster_and_reports_an_emptied_database() 
         run(&mut server.client().await?, "MSET a 1 b 1; SELECT 1; SET c 1").await?;
         let import = import(&save(&server).await?).url(&cluster);
         assert_eq!(import.json().await?["cluster_keys"], 3);
+        assert_eq!(import.json().await?["already_finished"], true);
         run(&mut client, "INCR a").await?;
-        assert_eq!(import.json().await?["difference"], "database 0 has other keys or values");
-        run(&mut client, "FLUSHDB").await?;
-        require_failure(&import, "database 0 now lacks most of its keys").await?;
-        run(&mut client, "SELECT 1; FLUSHDB").await?;
+        require_failure(&import, "imported before, but database 0 has other keys").await?;
+        run(&mut client, "FLUSHDB; SELECT 1; FLUSHDB").await?;
         assert_eq!(import.json().await?["written"], 3);
         Ok(())
     })
@@ -133,13 +158,13 @@ fn a_file_import_fails_if_a_client_has_taken_one_of_its_keys() -> Result<()> {
         run(&mut server.client().await?, "SET a old").await?;
         let import = import(&save(&server).await?).url(&cluster);
         import.json().await?;
+        run(&mut client, "SET a new").await?;
         // This is the state after an importer was killed just before its end.
         let api = bulk_client(&cluster);
         let finished = api.marker().await?.context("no marker")?;
         let running = bulk::Marker { state: bulk::MarkerState::Running, ..finished.clone() };
         assert!(api.set_marker(Some(&finished), &running).await?);
 
-        run(&mut client, "SET a new").await?;
         require_failure(&import, "does not match the file").await?;
         import.arg("--allow-differences").json().await?;
         assert_eq!(api.marker().await?, Some(finished));

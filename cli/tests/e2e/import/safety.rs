@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bulk::MarkerState;
 use e2e::cli::Ringkv;
 use e2e::cluster::LocalCluster;
+use e2e::contents::collections;
 use e2e::process::{self, Signal};
 use e2e::redis_server::{Flavor, RedisServer};
 use e2e::resp::Client;
@@ -140,32 +141,57 @@ fn a_writer_that_was_not_stopped_fails_an_import_that_does_not_follow() -> Resul
 }
 
 #[test]
-fn a_repeated_import_keeps_what_clients_have_written_since_it_failed() -> Result<()> {
+fn after_writes_at_the_source_every_element_is_compared() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
         let cluster = target().await?;
-        let mut client = cluster.client().await?;
+        let mut source = server.client().await?;
+        collections::add(&mut source, "large", 1_100).await?;
+        run(&mut source, "SET session 1 EX 1000").await?;
+        // Each change keeps the length of its key, and is repeated after the key has been copied.
+        let changes = [
+            ("HINCRBY large:hash counter 1", "large:hash"),
+            ("ZINCRBY large:zset 1 member-7", "large:zset"),
+            ("EVAL redis.call('LSET','large:list',1099,redis.call('TIME')[2]) 0", "large:list"),
+            (
+                "EVAL redis.call('SADD','large:set',redis.call('SPOP','large:set')..'x') 0",
+                "large:set",
+            ),
+            ("XREADGROUP GROUP workers one COUNT 1 STREAMS large:stream >", "large:stream"),
+            ("EVAL redis.call('EXPIRE','session',redis.call('TTL','session')+99) 0", "session"),
+        ];
+        for (database, (change, key)) in (1..).zip(changes) {
+            let import = import_with_writer(&server, "INFO", change).await?.url(&cluster);
+            let expected = format!("\"{key}\" of database {database} has another");
+            require_failure(&import.arg(format!("--db=0:{database}")), &expected).await?;
+            Ringkv::new(["import", "--abandon"]).url(&cluster).json().await?;
+        }
+        run(&mut cluster.client().await?, "FLUSHALL").await?;
+
+        let elsewhere = import_with_writer(&server, "INFO", "SELECT 1; SET other 1").await?;
+        let elsewhere = elsewhere.url(&cluster).arg("--keep-settings");
+        assert_eq!(elsewhere.clone().arg("--db=0").json().await?["source_had_writes"], true);
+        run(&mut cluster.client().await?, "FLUSHALL").await?;
+        require_failure(&elsewhere, "the source still has writes").await
+    })
+}
+
+#[test]
+fn a_repeated_import_replaces_keys_that_differ_only_with_overwrite() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
         let mut source = server.client().await?;
         let import = import_of(&server).url(&cluster);
+        // It fails after it has copied database 0.
+        run(&mut source, "SELECT 1; SETRANGE long 10 x; SELECT 0; MSET a 1 b 1").await?;
         let failing = import.clone().args(["--max-value-bytes", "10"]);
-        let overwriting = import.clone().arg("--overwrite");
-        run(&mut source, "SELECT 1; SETRANGE long 10 x; SELECT 0").await?;
         require_failure(&failing, "--skip-unsupported").await?;
-        run(&mut client, "SET own 1").await?;
-        require_failure(&overwriting, "not empty").await?;
-        client.require("DEL own", "1").await?;
-
-        // This time, it fails after it has copied database 0.
-        run(&mut source, "SET a 1").await?;
-        require_failure(&failing, "--skip-unsupported").await?;
-        run(&mut client, "SELECT 1; SET long own").await?;
-        require_failure(&overwriting, "database 1 of the cluster is not empty").await?;
-        client.require("GETDEL long", "own").await?;
-        run(&mut client, "SELECT 0; SET a 2").await?;
+        run(&mut source, "SET a 2").await?;
         require_failure(&import, "has another value").await?;
-        run(&mut client, "DECR a; SET own 1").await?;
+        run(&mut source, "DEL a").await?;
         require_failure(&import, "is only in the cluster").await?;
-        assert_eq!(overwriting.json().await?["deleted"], 1);
+        assert_eq!(import.arg("--overwrite").json().await?["deleted"], 1);
         require_copy(&cluster, &server).await
     })
 }
@@ -210,21 +236,20 @@ fn a_killed_finish_ends_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_cut_over_is_refused_after_writes_to_the_cluster() -> Result<()> {
+fn a_cut_over_is_refused_if_the_two_sides_differ() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &ARGUMENTS).await? else {
             return Ok(());
         };
         let cluster = target().await?;
-        let mut client = cluster.client().await?;
-        run(&mut server.client().await?, "SET cached 1 EX 10000").await?;
+        let mut source = server.client().await?;
+        run(&mut source, "SET cached 1 EX 10000").await?;
         let _importer = follow(&import_of(&server).url(&cluster)).await?;
-        run(&mut client, "FLUSHDB").await?;
-        require_failure(&finish(&cluster), "1 at the source, 0 in the cluster").await?;
-        run(&mut client, "SET cached 1 EX 10000; SET early 1").await?;
-        require_failure(&finish(&cluster), "is only in the cluster").await?;
-        assert_eq!(finish(&cluster).arg("--allow-differences").json().await?["cluster_keys"], 2);
-        client.require("GET early", "1").await
+        // This write is not in the replication stream.
+        run(&mut source, "DEBUG POPULATE 1").await?;
+        require_failure(&finish(&cluster), "is only at the source").await?;
+        assert_eq!(finish(&cluster).arg("--allow-differences").json().await?["cluster_keys"], 1);
+        cluster.client().await?.require("GET cached", "1").await
     })
 }
 

@@ -137,10 +137,13 @@ fn a_lost_backlog_or_a_flush_causes_a_rescan() -> Result<()> {
         await_value(&cluster, "b", "(nil)").await?;
         await_value(&cluster, "c", "1").await?;
 
-        // Flushing the target removes the marker, so the importer must not go on.
-        run(&mut cluster.client().await?, "FLUSHALL").await?;
+        // Without its marker, the importer must not go on.
+        let api = super::bulk_client(&cluster);
+        let own = api.marker().await?.ok_or_else(|| anyhow::anyhow!("no marker"))?;
+        let other = bulk::Marker { source: "another".to_owned(), ..own.clone() };
+        assert!(api.set_marker(Some(&own), &other).await?);
         let output = tokio::time::timeout(super::TIMEOUT, importer.wait_with_output()).await??;
-        ensure!(String::from_utf8_lossy(&output.stderr).contains("flushed"), "{output:?}");
+        ensure!(String::from_utf8_lossy(&output.stderr).contains("taken over"), "{output:?}");
         Ok(())
     })
 }

@@ -34,6 +34,40 @@ pub enum Error {
         /// The cluster's error reply.
         reason: String,
     },
+    /// The cluster uses the name of a function library, or that of one of its functions.
+    #[error(
+        "cannot load the function library {header}: {reason}; --replace-libraries replaces a \
+         library of the same name, and FUNCTION DELETE removes another"
+    )]
+    LibraryConflict {
+        /// The first line of its source, quoted.
+        header: String,
+        /// The cluster's error reply.
+        reason: String,
+    },
+    /// The cluster refuses a setting on which the copied keys may depend.
+    #[error(
+        "the keys may depend on {target} '{text}', which the cluster refuses to set; finalize its \
+         upgrade, or change the setting for all databases with CONFIG SET"
+    )]
+    SettingRefused {
+        /// The setting and its databases, as CONFIG SET names them.
+        target: String,
+        /// The source's value.
+        text: String,
+    },
+    /// The copied keys may depend on a setting, and the cluster's own keys on its present value.
+    #[error(
+        "the keys may depend on {target} '{text}', but the cluster is in use with another value; \
+         choose an empty database with --db, or run CONFIG SET {target} '{text}', unless an \
+         application probes for it, as Dapr does for JSON"
+    )]
+    SettingInUse {
+        /// The setting and its databases, as CONFIG SET names them.
+        target: String,
+        /// The source's value.
+        text: String,
+    },
     /// The password is missing or wrong.
     #[error(
         "{url}: password missing or wrong; pass the cluster's password with --password-file, or a \

@@ -39,8 +39,13 @@ impl Libraries {
         (self.n_bytes <= MAX_CATALOG_BYTES).then_some(()).ok_or(Error::LibrariesTooLarge)
     }
 
-    /// Loads the libraries that the cluster lacks, and returns their sources. One that conflicts
-    /// with a library of the cluster is left out with a warning, so that the keys are still copied.
+    /// The code of each library.
+    pub const fn sources(&self) -> &BTreeSet<Bytes> {
+        &self.sources
+    }
+
+    /// Loads the libraries that the cluster lacks, and returns their sources. Unless the policy
+    /// fails on a conflict, one that conflicts with a library of the cluster is left out.
     ///
     /// # Errors
     /// The cluster is unavailable, or rejects a library that may not be left out.
@@ -53,14 +58,14 @@ impl Libraries {
         if self.sources.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let before = stored(cluster).await?;
+        let before = cluster.libraries().await?;
         let missing = &self.sources - &before;
         if !(policy.replaces && replace_all(cluster, &missing).await?) {
             let conflict = load_each(cluster, missing.iter().collect(), policy.replaces).await?;
             conflict.filter(|_| policy.fails_on_conflict).map_or(Ok(()), Err)?;
         }
         // The reply to a repeated request does not show whether the first attempt took effect.
-        let after = stored(cluster).await?;
+        let after = cluster.libraries().await?;
         let loaded = &missing & &after;
         // A client may have changed or deleted others meanwhile.
         let names: BTreeSet<_> = loaded.iter().map(|it| name(it)).collect();
@@ -81,11 +86,15 @@ impl Libraries {
     }
 }
 
-async fn stored(cluster: &Cluster) -> Result<BTreeSet<Bytes>, Error> {
-    let reply = cluster.call(0, Command::new(&["FUNCTION", "DUMP"])).await?;
-    let payload = reply.as_bytes().ok_or_else(|| Error::invalid("FUNCTION DUMP has no payload"))?;
-    let sources = rdb::functions::decode(payload, MAX_CATALOG_BYTES).map_err(Error::invalid)?;
-    Ok(sources.into_iter().collect())
+impl Cluster {
+    /// Reads the code of the cluster's function libraries.
+    pub async fn libraries(&self) -> Result<BTreeSet<Bytes>, Error> {
+        let reply = self.call(0, Command::new(&["FUNCTION", "DUMP"])).await?;
+        let payload =
+            reply.as_bytes().ok_or_else(|| Error::invalid("FUNCTION DUMP has no payload"))?;
+        let sources = rdb::functions::decode(payload, MAX_CATALOG_BYTES).map_err(Error::invalid)?;
+        Ok(sources.into_iter().collect())
+    }
 }
 
 /// Replaces libraries in one step, because a function may have moved between them. Returns whether
@@ -113,11 +122,11 @@ async fn load_each(
             let replies = cluster.pipeline(0, &[Command::new(&words)]).await?;
             let Some(text) = replies.iter().find_map(error_text) else { continue };
             let reason = String::from_utf8_lossy(text).into_owned();
-            let error = Error::LibraryRefused { header: header(source), reason };
+            let header = header(source);
             if ErrorKind::of(text) != ErrorKind::KeyExists {
-                return Err(error);
+                return Err(Error::LibraryRefused { header, reason });
             }
-            conflict = Some(error);
+            conflict = Some(Error::LibraryConflict { header, reason });
             pending.push(source);
         }
         if pending.len() == n_tried {

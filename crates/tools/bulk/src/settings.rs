@@ -15,7 +15,7 @@ use crate::databases::DatabaseMap;
 use crate::error::Error;
 use crate::progress::Progress;
 
-/// The settings that a restore or an import brings to a cluster.
+/// The settings that a restore brings to a cluster.
 pub struct SourceSettings<'a> {
     /// The values that are known, by the databases of the source.
     pub values: Values,
@@ -94,6 +94,10 @@ impl Cluster {
 
     /// Adopts the settings that are due at this stage. Warns of each change, and of whatever the
     /// source's applications may miss.
+    ///
+    /// # Errors
+    /// At [`Adoption::BeforeKeys`], which precedes the first write, a setting on which the keys may
+    /// depend cannot be adopted.
     pub async fn adopt_settings(
         &self,
         source: &SourceSettings<'_>,
@@ -101,49 +105,33 @@ impl Cluster {
         progress: &Progress,
     ) -> Result<(), Error> {
         let current = self.settings().await?;
-        let caution = match stage {
-            Adoption::BeforeKeys => {
-                "; an application that probes for it, as Dapr does for JSON, cannot read what it \
-                 has stored under the other value"
-            }
-            Adoption::AfterKeys => "",
-        };
-        for setting in SETTINGS.into_iter().filter(|setting| setting.adoption == stage) {
-            for Difference { target, wanted, may_change } in source.differences(setting, &current) {
-                let text = (setting.format)(wanted);
-                if may_change && self.set_setting(target, wanted).await? {
-                    progress.warn(format!(
-                        "set {target} to '{text}', as in the source; CONFIG SET changes it{caution}"
-                    ));
-                } else if may_change {
-                    progress.warn(format!(
-                        "{target} stays as it is, because the cluster has refused to change it; \
-                         finalize its upgrade, and run CONFIG SET {target} '{text}'{caution}"
-                    ));
-                } else if wanted != setting.off {
-                    progress.warn(format!(
-                        "{target} stays as it is; for the behavior of the source, run CONFIG SET \
-                         {target} '{text}'{caution}"
-                    ));
+        let is_required = stage == Adoption::BeforeKeys;
+        let settings = SETTINGS.into_iter().filter(|setting| setting.adoption == stage);
+        let mut differences: Vec<_> =
+            settings.flat_map(|setting| source.differences(setting, &current)).collect();
+        differences.retain(|it| it.may_change || it.wanted != it.target.setting.off);
+        // A failure that is certain precedes all changes.
+        differences.sort_by_key(|it| it.may_change);
+        for Difference { target, wanted, may_change } in differences {
+            let is_set = may_change && self.set_setting(target, wanted).await?;
+            let (target, text) = (target.to_string(), (target.setting.format)(wanted));
+            progress.warn(match (is_set, may_change) {
+                (true, _) => {
+                    format!("set {target} to '{text}', as in the source; CONFIG SET changes it")
                 }
-            }
+                (_, true) if is_required => return Err(Error::SettingRefused { target, text }),
+                (_, false) if is_required => return Err(Error::SettingInUse { target, text }),
+                (_, true) => format!(
+                    "{target} stays as it is, because the cluster has refused to change it; \
+                     finalize its upgrade, and run CONFIG SET {target} '{text}'"
+                ),
+                (_, false) => format!(
+                    "{target} stays as it is; for the behavior of the source, run CONFIG SET \
+                     {target} '{text}'"
+                ),
+            });
         }
         Ok(())
-    }
-
-    /// Turns the JSON commands on or off like those of an import's source, unless the cluster has
-    /// keys.
-    pub async fn adopt_documents(
-        &self,
-        is_on: bool,
-        databases: &DatabaseMap,
-        progress: &Progress,
-    ) -> Result<(), Error> {
-        let mut values = Values::default();
-        values.insert(&DOCUMENTS, is_on.into());
-        let vacant = if self.is_empty().await? { DatabaseSet::ALL } else { DatabaseSet::EMPTY };
-        let source = SourceSettings { values, databases, vacant };
-        self.adopt_settings(&source, Adoption::BeforeKeys, progress).await
     }
 }
 

@@ -32,8 +32,6 @@ pub(crate) struct Comparison {
     pub(crate) n_keys: u64,
     /// A database that differs from the file.
     pub(crate) different: Option<u32>,
-    /// A database that has fewer than half as many keys as in the file.
-    pub(crate) emptied: Option<u32>,
 }
 
 impl Contents {
@@ -116,9 +114,6 @@ impl Contents {
             if found.hash != expected.hash {
                 comparison.different = Some(*database);
             }
-            if found.keys < expected.keys.div_ceil(2) {
-                comparison.emptied = Some(*database);
-            }
         }
         comparison
     }
@@ -146,16 +141,11 @@ mod tests {
         for key in "abc".chars() {
             file.add_part(&Part { entry: list(3, key), offset: 0, is_last: true });
         }
-        for (keys, different, emptied) in [
-            ("abc", None, None),
-            ("abx", Some(3), None),
-            ("ab", Some(3), None),
-            ("a", Some(3), Some(3)),
-        ] {
+        for (keys, different) in [("abc", None), ("abx", Some(3)), ("ab", Some(3))] {
             let mut cluster = Contents::new(0);
             cluster.add(&list(0, 'a'));
             keys.chars().for_each(|key| cluster.add(&list(3, key)));
-            let expected = Comparison { n_keys: keys.len() as u64, different, emptied };
+            let expected = Comparison { n_keys: keys.len() as u64, different };
             assert_eq!(file.compare_with(cluster, 0), expected);
         }
     }

@@ -9,7 +9,8 @@ use shell::rng::{OsRng, Rng as _};
 
 use crate::changes::Rescans;
 use crate::claim::Claim;
-use crate::compare::{self, Difference};
+use crate::compare::{self, Depth};
+use crate::difference::Difference;
 use crate::error::Error;
 use crate::read::{self, Fetched, Found};
 use crate::source::Source;
@@ -92,8 +93,14 @@ impl Copier<'_> {
     ) -> Result<Vec<Fetched>, Error> {
         let mut repairs = Vec::new();
         let Some(target) = self.source.settings.target(database) else { return Ok(repairs) };
-        let different =
-            compare::differences(self.claim.cluster, &mut self.source, database, batch).await?;
+        let different = compare::differences(
+            self.claim.cluster,
+            &mut self.source,
+            database,
+            batch,
+            Depth::Outline,
+        )
+        .await?;
         for (fetched, difference) in different {
             let is_extra = matches!(fetched.found, Found::Missing | Found::Unsupported(_));
             if is_extra && may_delete {
@@ -101,7 +108,7 @@ impl Copier<'_> {
                 repairs.push(fetched);
                 continue;
             }
-            if difference != Difference::Expiry {
+            if difference > Difference::Ttl {
                 self.summary
                     .difference
                     .get_or_insert_with(|| difference.describe(target, &fetched.key));

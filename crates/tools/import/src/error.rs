@@ -3,8 +3,51 @@
 use std::io;
 use std::path::PathBuf;
 
+use ring::DatabaseSet;
+use router_protocol::settings::Target;
+
 use crate::summary::Unsupported;
 use crate::wire::Reply;
+
+/// A difference in behavior that an import cannot remove.
+#[derive(Debug, thiserror::Error)]
+pub enum Conflict {
+    /// The cluster may evict keys that the source keeps.
+    #[error(
+        "database {databases} evicts keys that the source would keep; start the cluster with \
+         --eviction {option}, or choose another database with --db"
+    )]
+    Evicts {
+        /// The cluster's databases.
+        databases: DatabaseSet,
+        /// The value of `--eviction` that gives them the source's policy.
+        option: String,
+    },
+    /// The routers' option decides whether these databases answer CLUSTER.
+    #[error(
+        "CLUSTER gets another answer in database {0} than at the source, so a program such as \
+         JuiceFS would not find its keys; start the cluster with --discovery auto"
+    )]
+    Discovery(DatabaseSet),
+    /// The cluster does not accept this list of standalone databases.
+    #[error(
+        "the cluster refuses to set standalone-databases to '{0}', so a program that probes with \
+         CLUSTER, as JuiceFS does, would not find its keys; finalize the cluster's upgrade, or \
+         start it with --discovery off"
+    )]
+    ModeRefused(String),
+    /// The cluster does not accept another setting.
+    #[error(
+        "the cluster refuses to set {target} to '{text}', as in the source; finalize its upgrade, \
+         or change the setting for all databases with CONFIG SET"
+    )]
+    Refused {
+        /// The setting and its databases.
+        target: Target,
+        /// The source's value.
+        text: String,
+    },
+}
 
 /// Why an import, a check or a cut-over failed.
 #[derive(Debug, thiserror::Error)]
@@ -63,13 +106,34 @@ pub enum Error {
          with --allow-differences to keep what clients have written"
     )]
     FileDiffers(String),
-    /// The import of a file has finished, but this database of the cluster has been emptied since.
+    /// The import of a file has finished, but the cluster differs from it by now, as described.
     #[error(
-        "this file was imported before, but database {0} now lacks most of its keys; nothing was \
-         written; import them into an empty database with --db, or accept this with \
-         --allow-differences"
+        "this file was imported before, but {0}; no key was written; import it into an empty \
+         database with --db, or accept this with --allow-differences"
     )]
-    KeysGone(u32),
+    ChangedSince(String),
+    /// The cluster cannot get the behavior of the source.
+    #[error("{0}; to import with the cluster's settings as they are, pass --keep-settings")]
+    Settings(Conflict),
+    /// The cluster has another function library with this name.
+    #[error(
+        "the cluster has a different function library named {0}, which all databases share; pass \
+         --replace-libraries, or rename one of the two"
+    )]
+    LibraryDiffers(String),
+    /// Two libraries define one function.
+    #[error(
+        "the function {function} is both in the source's library {library} and in the cluster's \
+         library {other}; rename it, or remove one library with FUNCTION DELETE"
+    )]
+    FunctionTaken {
+        /// The function's name.
+        function: String,
+        /// The name of the source's library.
+        library: String,
+        /// The name of the cluster's library.
+        other: String,
+    },
     /// The server at this address has lost its data, of which the cluster may have the only copy.
     #[error(
         "the source at {0} has restarted without most of its keys; the import has stopped, so that \

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,14 +14,16 @@ use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::admission::Kind;
+use crate::adopt::Adoption;
+use crate::behavior::Behavior;
 use crate::claim::Claim;
 use crate::contents::{Comparison, Contents};
+use crate::document;
 use crate::error::Error;
 use crate::libraries::refusal;
 use crate::options::Options;
 use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
 use crate::unsupported::SkipList;
-use crate::{discovery, document};
 
 const MAX_BATCH_KEYS: usize = 4_096;
 /// Limits both the values in a batch and the part of the file that they are slices of.
@@ -28,11 +31,14 @@ const MAX_BATCH_BYTES: u64 = 1 << 20;
 /// Concurrent batches share the shards' fsyncs.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
 
-/// Reads a whole RDB file, and lists what does not fit.
+/// Reads a whole RDB file, and lists what does not fit. Compares what it needs with the settings
+/// of `cluster`, or else of a new one.
 ///
 /// # Errors
-/// The file is unreadable or invalid, or the skip file cannot be written.
+/// The file is unreadable or invalid, it conflicts with the settings or libraries of the cluster,
+/// or the skip file cannot be written.
 pub async fn check_file(
+    cluster: Option<&Cluster>,
     path: &Path,
     options: &Options,
     progress: &Progress,
@@ -40,6 +46,8 @@ pub async fn check_file(
     let input = Input::open(path, options, progress)?;
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let pass = input.pass("checking", list.unwrap_or_default(), None).await?;
+    let behavior = input.behavior(&pass.contents);
+    Adoption { behavior, libraries: &pass.libraries, options, progress }.check(cluster).await?;
     pass.list.into_checked(pass.keys)
 }
 
@@ -48,7 +56,8 @@ pub async fn check_file(
 ///
 /// # Errors
 /// Nothing has been written if the file is invalid, has something that does not fit, or the cluster
-/// has other keys. After any other error, run the import again.
+/// has other keys or cannot get the behavior that the file needs. After any other error, run the
+/// import again.
 pub async fn import_file(
     cluster: &Cluster,
     path: &Path,
@@ -66,19 +75,19 @@ pub async fn import_file(
     let summary = Summary { keys, skipped: list.count, ..Summary::default() };
     let Some(claim) = Claim::acquire(cluster, &identity, Kind::File, options, progress).await?
     else {
+        let summary = compared(&summary, &contents.compare(cluster, progress).await?);
+        if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
+            return Err(Error::ChangedSince(mismatch));
+        }
         if options.replace_libraries {
             libraries.load(cluster, options.library_policy(), progress).await?;
         }
-        let comparison = contents.compare(cluster, progress).await?;
-        return match comparison.emptied {
-            Some(database) if !options.allow_differences => Err(Error::KeysGone(database)),
-            _ => Ok(Summary { already_finished: true, ..compared(&summary, &comparison) }),
-        };
+        return Ok(Summary { already_finished: true, ..summary });
     };
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
-        check_cluster(cluster, &contents, options, progress).await?;
-        cluster.adopt_documents(contents.has_documents, &options.databases, progress).await?;
+        let behavior = input.behavior(&contents);
+        Adoption { behavior, libraries: &libraries, options, progress }.adopt(cluster).await?;
         claim.start().await?;
         claim.add_databases(contents.databases()).await?;
         let (sender, mut receiver) = mpsc::channel(1);
@@ -111,20 +120,6 @@ pub async fn import_file(
         Ok(summary)
     };
     claim.hold(Box::pin(work)).await
-}
-
-/// Checks before the first write that the cluster suits the keys of the file.
-async fn check_cluster(
-    cluster: &Cluster,
-    contents: &Contents,
-    options: &Options,
-    progress: &Progress,
-) -> Result<(), Error> {
-    // A file with only database 0 may come from a Redis Cluster.
-    if contents.databases().any(|target| options.databases.source(target) != Some(0)) {
-        discovery::check(cluster, contents.databases(), progress).await?;
-    }
-    Ok(())
 }
 
 fn compared(summary: &Summary, comparison: &Comparison) -> Summary {
@@ -194,6 +189,22 @@ impl Input {
         })
     }
 
+    /// What the file reveals of its server. A database takes one file, so that was standalone.
+    fn behavior(&self, contents: &Contents) -> Behavior {
+        // Before it had a header of its own, Valkey named itself in the first field.
+        let mut start = [0; 21];
+        let is_read = self.file.read_exact_at(&mut start, 0).is_ok();
+        let is_valkey = start.starts_with(b"VALKEY") || start.ends_with(b"valkey-ver");
+        Behavior {
+            is_file: true,
+            has_json: contents.has_documents,
+            has_valkey_dialect: is_read && is_valkey,
+            selected: self.databases.targets(),
+            used: contents.databases().filter_map(|it| u8::try_from(it).ok()).collect(),
+            ..Behavior::default()
+        }
+    }
+
     /// Reads the file from its start, and sends what fits to `batches`.
     async fn pass(
         &self,
@@ -232,7 +243,16 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
-            let item = document::normalize_item(item, self.limits.string_bytes);
+            let item = match document::normalize_item(item, self.limits.string_bytes) {
+                Ok(item) => item,
+                Err(item) => {
+                    if item.database.and_then(|it| self.databases.target(it)).is_some() {
+                        keys += 1;
+                        list.report(item)?;
+                    }
+                    continue;
+                }
+            };
             let Some(mut item) = self.select(item) else { continue };
             hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {

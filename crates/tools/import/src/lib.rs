@@ -6,6 +6,8 @@
 
 mod abandon;
 mod admission;
+mod adopt;
+mod behavior;
 mod changes;
 mod claim;
 mod compare;
@@ -14,8 +16,10 @@ mod contents;
 mod cooldown;
 mod copier;
 mod cutover;
-mod discovery;
+mod difference;
+mod digits;
 mod document;
+mod elements;
 mod error;
 mod file;
 mod finish;
@@ -42,7 +46,7 @@ mod verify;
 mod wire;
 
 pub use abandon::abandon;
-pub use error::Error;
+pub use error::{Conflict, Error};
 pub use file::{check_file, import_file};
 pub use finish::Finish;
 pub use options::Options;

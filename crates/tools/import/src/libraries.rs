@@ -26,6 +26,39 @@ pub(crate) fn refusal(source: &Bytes) -> Option<Unsupported> {
     })
 }
 
+/// Fails if the cluster would refuse one of these libraries because of one that it has.
+pub(crate) async fn require_no_conflict(
+    libraries: &bulk::Libraries,
+    cluster: &Cluster,
+    replaces: bool,
+) -> Result<(), Error> {
+    if libraries.sources().is_empty() {
+        return Ok(());
+    }
+    let (new, stored) = (libraries.sources().clone(), cluster.libraries().await?);
+    let check = move || find_conflict(&new, &stored, replaces);
+    shell::blocking::run(check).await.map_err(Error::Compilation)?.map_or(Ok(()), Err)
+}
+
+fn find_conflict(new: &BTreeSet<Bytes>, stored: &BTreeSet<Bytes>, replaces: bool) -> Option<Error> {
+    let load = |source: &Bytes| scripting::load_libraries(vec![source.clone()], || 0).ok()?.pop();
+    let new: Vec<_> = new.difference(stored).filter_map(load).collect();
+    let owners: BTreeMap<_, _> = new
+        .iter()
+        .flat_map(|library| library.functions().map(|it| (it.name.to_lowercase(), &library.name)))
+        .collect();
+    stored.iter().filter_map(load).find_map(|other| {
+        if new.iter().any(|library| library.name == other.name) {
+            return (!replaces).then(|| Error::LibraryDiffers(other.name.clone()));
+        }
+        other.functions().find_map(|function| {
+            let library = (*owners.get(&function.name.to_lowercase())?).clone();
+            let (function, other) = (function.name.clone(), other.name.clone());
+            Some(Error::FunctionTaken { function, library, other })
+        })
+    })
+}
+
 /// The libraries of a source.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
@@ -56,6 +89,13 @@ impl Libraries {
             }
         }
         Ok(())
+    }
+
+    /// Those that fit.
+    pub(crate) fn supported(&self) -> Result<bulk::Libraries, Error> {
+        let mut libraries = bulk::Libraries::default();
+        self.sources.values().try_for_each(|source| libraries.add(source))?;
+        Ok(libraries)
     }
 
     /// Moves the libraries that do not load to the unsupported ones.
@@ -129,6 +169,21 @@ mod tests {
         let item = refusal(&format!("{valid} x = redis['{field}'].y").into()).unwrap();
         assert_eq!(item.key, "l");
         assert!(item.reason.len() < 2 * MAX_ERROR_CHARS && !item.reason.contains('\n'), "{item}");
+    }
+
+    #[test]
+    fn a_library_conflicts_by_its_name_or_by_that_of_a_function() {
+        let library = |name: &str, function: &str| {
+            let code = format!("redis.register_function('{function}', function() end)");
+            BTreeSet::from([Bytes::from(format!("#!lua name={name}\n{code}"))])
+        };
+        let conflict = |name, function, replaces| {
+            find_conflict(&library(name, function), &library("a", "f"), replaces)
+        };
+        assert!(conflict("a", "f", false).is_none() && conflict("b", "g", false).is_none());
+        assert!(matches!(conflict("a", "g", false), Some(Error::LibraryDiffers(_))));
+        assert!(conflict("a", "g", true).is_none());
+        assert!(matches!(conflict("b", "F", true), Some(Error::FunctionTaken { .. })));
     }
 
     #[test]

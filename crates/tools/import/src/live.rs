@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use bulk::{MarkerState, Progress};
 use bytes::Bytes;
+use ring::DatabaseSet;
 use tokio::time::{Instant, sleep};
 
+use crate::adopt::Adoption;
+use crate::behavior::Behavior;
 use crate::changes::{DirtyKey, Rescans};
 use crate::claim::Claim;
-use crate::compare;
+use crate::compare::{self, Depth};
 use crate::cooldown::Cooldowns;
 use crate::copier::{Copier, Mode};
 use crate::cutover::{Cutover, Observation, Step};
@@ -40,6 +43,8 @@ pub(crate) struct Importer<'a> {
     progress: &'a Progress,
     streams: Streams,
     libraries: CopiedLibraries,
+    /// The cluster's databases whose eviction has been compared with the source's.
+    compared: DatabaseSet,
     /// Taken from the streams' changes, but not yet copied.
     keys: Vec<DirtyKey>,
     /// Taken from the streams' changes, but not yet in `scans`.
@@ -76,6 +81,7 @@ impl<'a> Importer<'a> {
             progress,
             streams: Streams::new(options.databases.clone()),
             libraries: CopiedLibraries::default(),
+            compared: DatabaseSet::EMPTY,
             keys: Vec::new(),
             rescans: Rescans::from([None]),
             with_missed_deletions: Rescans::new(),
@@ -105,7 +111,7 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// Sets the marker, unless the source or the cluster's keys rule the import out.
+    /// Sets the marker, unless the source or the cluster rules the import out.
     async fn start(&mut self) -> Result<(), Error> {
         self.progress.set_phase("connecting to the source", None);
         let checkpoint = self.claim.checkpoint();
@@ -125,13 +131,36 @@ impl<'a> Importer<'a> {
         } else {
             self.progress.set_phase("checking the keys of an earlier run", None);
             for database in self.copier.copied_databases() {
-                if let Some(key) = self.verifier().find_foreign_key(database).await? {
+                if let Some(key) = self.verifier(Depth::Outline).find_foreign_key(database).await? {
                     return Err(Error::WouldOverwrite(key));
                 }
             }
         }
+        self.adopt_behavior().await?;
         self.claim.start().await?;
         self.copy_libraries().await
+    }
+
+    async fn adopt_behavior(&mut self) -> Result<(), Error> {
+        let Self { copier, options, progress, .. } = self;
+        let behavior = copier.source.behavior().await?;
+        let libraries = &copier.source.function_libraries().await?.supported()?;
+        self.compared = behavior.used;
+        Adoption { behavior, libraries, options, progress }.adopt(self.claim.cluster).await
+    }
+
+    /// Repeats the comparison of settings if another database of the source has got keys.
+    async fn check_new_databases(&mut self) -> Result<(), Error> {
+        let Self { copier, options, progress, .. } = self;
+        let used = copier.source.used_targets() - self.compared;
+        if !used.is_empty() {
+            let behavior = Behavior { used, ..copier.source.behavior().await? };
+            let libraries = &bulk::Libraries::default();
+            let cluster = Some(self.claim.cluster);
+            Adoption { behavior, libraries, options, progress }.check(cluster).await?;
+            self.compared = self.compared | used;
+        }
+        Ok(())
     }
 
     async fn copy_libraries(&mut self) -> Result<(), Error> {
@@ -151,6 +180,7 @@ impl<'a> Importer<'a> {
         let n_writes = self.streams.n_writes();
         let n_waiting = self.take_changes();
         self.plan().await?;
+        self.check_new_databases().await?;
         let is_scanning = self.scans.current().is_some();
         self.show_progress(n_waiting);
         self.copy_changed_keys().await?;
@@ -250,15 +280,33 @@ impl<'a> Importer<'a> {
     /// Ends an import that does not follow its source.
     async fn finish(&mut self) -> Result<Summary, Error> {
         self.copier.source.require_complete_scan().await?;
-        let mut summary = self.verify().await?;
+        let mut summary = self.verify(Depth::Outline).await?;
         // Even a key that has been copied again shows that a client is still writing.
         summary.difference = summary.difference.or_else(|| self.copier.summary.difference.clone());
-        summary.source_had_writes = self.copier.source.has_had_writes;
+        self.copier.source.refresh().await?;
+        if summary.difference.is_none() && !self.copier.source.is_unchanged {
+            summary = self.verify_everything().await?;
+        }
+        summary.source_had_writes = self.copier.source.n_writes > 0;
         if let Some(mismatch) = summary.mismatch().filter(|_| !self.options.allow_differences) {
             let remark = self.claim.cluster.eviction_remark(self.options.databases.targets()).await;
             return Err(Error::ServerDiffers(mismatch + &remark));
         }
         self.claim.finish(&summary).await?;
+        Ok(summary)
+    }
+
+    /// Compares every key and element, because the source may have had writes.
+    async fn verify_everything(&mut self) -> Result<Summary, Error> {
+        let n_writes = self.copier.source.n_writes;
+        let mut summary = self.verify(Depth::Elements).await?;
+        let source = &mut self.copier.source;
+        source.refresh().await?;
+        // The count includes the databases that are not selected and, on a replica, expiry.
+        let is_primary = source.status.servers.iter().all(|it| it.info.primary.is_none());
+        if source.n_writes > n_writes && is_primary && self.options.databases.is_all() {
+            summary.difference.get_or_insert_with(|| "the source still has writes".to_owned());
+        }
         Ok(summary)
     }
 
@@ -278,7 +326,7 @@ impl<'a> Importer<'a> {
             Step::Decline => self.claim.decline().await?,
             Step::ReadOffsets => self.read_offsets().await?,
             Step::Offer => {
-                let summary = self.verify().await?;
+                let summary = self.verify(Depth::Outline).await?;
                 self.progress.set_note("waiting for a --finish of this release".to_owned());
                 let is_quiet = || self.streams.n_writes() == n_writes;
                 return Ok(self.claim.offer(&summary, is_quiet).await?.then_some(summary));
@@ -302,7 +350,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Compares the two sides as they are now.
-    async fn verify(&mut self) -> Result<Summary, Error> {
+    async fn verify(&mut self, depth: Depth) -> Result<Summary, Error> {
         self.progress.set_phase("verifying", None);
         self.copy_libraries().await?;
         let skipped = self.copier.skip_list.count;
@@ -315,7 +363,8 @@ impl<'a> Importer<'a> {
             };
             cluster_keys += n_copied;
             if difference.is_none() {
-                difference = self.verifier().find_difference(database, n_copied, skipped).await?;
+                difference =
+                    self.verifier(depth).find_difference(database, n_copied, skipped).await?;
             }
         }
         Ok(Summary {
@@ -328,12 +377,13 @@ impl<'a> Importer<'a> {
         })
     }
 
-    fn verifier(&mut self) -> Verifier<'_> {
+    fn verifier(&mut self, depth: Depth) -> Verifier<'_> {
         Verifier {
             cluster: self.claim.cluster,
             source: &mut self.copier.source,
             streams: &self.streams,
             progress: self.progress,
+            depth,
         }
     }
 

@@ -20,18 +20,19 @@ pub struct Options {
     pub databases: bulk::DatabaseMap,
     /// Whether a repeated import of a server may replace and delete what clients may have written.
     pub overwrite: bool,
-    /// Whether function libraries replace existing ones even if only some databases are copied.
+    /// Whether function libraries replace those of the cluster that have the same names.
     pub replace_libraries: bool,
     /// Whether an import that does not follow its source finishes even if the two sides differ.
     pub allow_differences: bool,
+    /// Whether the cluster keeps its settings, even if they differ from those of the source.
+    pub keep_settings: bool,
 }
 
 impl Options {
     pub(crate) fn library_policy(&self) -> bulk::LibraryPolicy {
         let is_partial = !self.databases.is_all();
-        let replaces = self.replace_libraries || !is_partial;
-        // The user who cuts over does not see the warnings of the importer.
-        bulk::LibraryPolicy { replaces, is_partial, fails_on_conflict: self.follow && replaces }
+        let replaces = self.replace_libraries || self.overwrite && !is_partial;
+        bulk::LibraryPolicy { replaces, is_partial, fails_on_conflict: true }
     }
 
     /// Warns of each database that was selected by its number, and for which `has_keys` is false.

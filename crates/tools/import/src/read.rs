@@ -315,7 +315,7 @@ async fn fetch_group(
 fn whole_value(probe: &Probe, reply: Reply, limit: usize) -> Result<Found, Error> {
     Ok(match (probe, reply) {
         (Probe::Document(_), Reply::Text(text)) => {
-            document::normalize(&text, limit).map_or_else(Found::from, Found::Value)
+            document::normalize(&text, limit).map_or_else(Found::Unsupported, Found::Value)
         }
         (Probe::Document(_), Reply::Oversized) => SkipReason::DocumentTooLarge { limit }.into(),
         (Probe::Document(_), Reply::Null) => Found::Missing,

@@ -6,9 +6,9 @@ use bulk::{Cluster, Progress};
 use bytes::Bytes;
 
 use crate::admission::Kind;
+use crate::adopt::Adoption;
 use crate::claim::Claim;
 use crate::connection::Settings;
-use crate::discovery;
 use crate::error::Error;
 use crate::live::Importer;
 use crate::options::Options;
@@ -18,11 +18,14 @@ use crate::summary::{Checked, Summary, Unsupported};
 use crate::unsupported::SkipList;
 use crate::url::SourceUrl;
 
-/// Scans a server, or the cluster that it belongs to, and lists what does not fit.
+/// Scans a server, or the cluster that it belongs to, and lists what does not fit. Compares its
+/// settings with those of `cluster`, or else of a new one.
 ///
 /// # Errors
-/// The source is unavailable or refuses a command, or the skip file cannot be written.
+/// The source is unavailable or refuses a command, its settings or libraries conflict with those of
+/// the cluster, or the skip file cannot be written.
 pub async fn check_server(
+    cluster: Option<&Cluster>,
     url: &SourceUrl,
     options: &Options,
     progress: &Progress,
@@ -32,7 +35,11 @@ pub async fn check_server(
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
     let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
     progress.set_phase("checking", Some(status.n_keys()));
-    for item in source.function_libraries().await?.unsupported {
+    let (behavior, libraries) = (source.behavior().await?, source.function_libraries().await?);
+    Adoption { behavior, libraries: &libraries.supported()?, options, progress }
+        .check(cluster)
+        .await?;
+    for item in libraries.unsupported {
         list.report(item)?;
     }
     for server in &status.servers {
@@ -108,15 +115,6 @@ pub async fn import_server(
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
-        let has_json = source.has_json_commands().await?;
-        if source.is_cluster {
-            discovery::check_for_cluster(cluster, progress).await?;
-        } else {
-            let sources = source.status.servers.iter().flat_map(|server| server.info.keys.keys());
-            let targets = sources.filter_map(|database| options.databases.target(*database));
-            discovery::check(cluster, targets, progress).await?;
-        }
-        cluster.adopt_documents(has_json, &options.databases, progress).await?;
         Importer::new(source, &claim, list, options, progress).run().await
     };
     claim.hold(Box::pin(work)).await

@@ -1,12 +1,14 @@
 //! Shell. The source as a whole: finds its servers, and sends each command to the right one.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use resp::redis::ErrorKind;
+use resp::redis::{ErrorKind, NOTIFY_KEYSPACE_EVENTS};
+use ring::DatabaseSet;
 
+use crate::behavior::Behavior;
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
 use crate::libraries::Libraries;
@@ -31,8 +33,10 @@ pub(crate) struct Source {
     pub(crate) may_have_field_ttls: bool,
     /// The keys that the servers have evicted between the first refresh and the last.
     pub(crate) n_evicted: u64,
-    /// Whether a server has counted a write in that time, in any database.
-    pub(crate) has_had_writes: bool,
+    /// The writes that they have counted in that time, in any database. A save hides some.
+    pub(crate) n_writes: u64,
+    /// Whether their counters rule out any write in that time.
+    pub(crate) is_unchanged: bool,
     /// The server that is asked for the members of a cluster.
     contact: String,
     pub(crate) is_cluster: bool,
@@ -47,7 +51,8 @@ impl Source {
             status: Status::default(),
             may_have_field_ttls: true,
             n_evicted: 0,
-            has_had_writes: false,
+            n_writes: 0,
+            is_unchanged: true,
             contact: address.to_owned(),
             is_cluster: connection.info().await?.is_cluster,
             connections: BTreeMap::from([(address.to_owned(), connection)]),
@@ -83,13 +88,19 @@ impl Source {
         }
         for Server { address, info, .. } in &servers {
             let before = self.status.servers.iter().find(|it| it.address == *address);
-            let Some(Server { info: before, .. }) = before else { continue };
+            let Some(Server { info: before, .. }) = before else {
+                self.is_unchanged &= self.status.servers.is_empty();
+                continue;
+            };
             if info.has_lost_keys(before) {
                 return Err(Error::SourceLostKeys(address.clone()));
             }
             let n_evicted = info.evicted_keys.saturating_sub(before.evicted_keys);
             self.n_evicted = self.n_evicted.saturating_add(n_evicted);
-            self.has_had_writes |= info.unsaved_changes > before.unsaved_changes;
+            let counts = info.unsaved_changes.zip(before.unsaved_changes);
+            let n_writes = counts.map_or(0, |(now, before)| now.saturating_sub(before));
+            self.n_writes = self.n_writes.saturating_add(n_writes);
+            self.is_unchanged &= info.is_unchanged_since(before);
         }
         let before = std::mem::replace(&mut self.status, Status { servers });
         let has_changed = !self.status.has_layout_of(&before);
@@ -185,9 +196,39 @@ impl Source {
         Err(Error::unexpected("SCAN", &reply))
     }
 
+    /// The cluster's databases that get keys, or that have been selected by their numbers.
+    pub(crate) fn used_targets(&self) -> DatabaseSet {
+        let has_keys = |database: &u32| self.status.sum(|it| it.keys.get(database).copied()) > 0;
+        let is_used = |database: &u32| !self.settings.databases.is_all() || has_keys(database);
+        let used = self.status.databases().into_iter().filter(is_used);
+        used.filter_map(|database| u8::try_from(self.settings.target(database)?).ok()).collect()
+    }
+
+    /// Reads the settings on which the source's applications may depend.
+    pub(crate) async fn behavior(&mut self) -> Result<Behavior, Error> {
+        let infos = || self.status.servers.iter().map(|server| &server.info);
+        let mut behavior = Behavior {
+            is_cluster: self.is_cluster,
+            has_valkey_dialect: infos().any(|info| info.has_valkey_dialect),
+            flags: Some(Vec::new()),
+            policy: infos().find_map(|info| info.policy.clone()),
+            users: Some(BTreeSet::new()),
+            selected: self.settings.databases.targets(),
+            used: self.used_targets(),
+            ..Behavior::default()
+        };
+        behavior.has_json = self.has_json_commands().await?;
+        for address in self.addresses() {
+            let server = self.server(&address).await?;
+            let flags = server.call(command!["CONFIG", "GET", NOTIFY_KEYSPACE_EVENTS]).await?;
+            behavior.add_replies(&flags, &server.call(command!["ACL", "LIST"]).await?);
+        }
+        Ok(behavior)
+    }
+
     /// Whether the source has the JSON commands. This is Dapr's probe, which needs no permission,
     /// and also works on a server that lists no modules.
-    pub(crate) async fn has_json_commands(&mut self) -> Result<bool, Error> {
+    async fn has_json_commands(&mut self) -> Result<bool, Error> {
         let contact = self.contact.clone();
         let reply = self.server(&contact).await?.call(command!["JSON.GET"]).await?;
         let Reply::Error(text) = reply else { return Ok(true) };

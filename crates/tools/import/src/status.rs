@@ -26,7 +26,13 @@ pub(crate) struct Info {
     pub(crate) expiring_keys: BTreeMap<u32, u64>,
     pub(crate) evicted_keys: u64,
     /// The writes since the last save. On a primary, expiry does not count.
-    pub(crate) unsaved_changes: u64,
+    pub(crate) unsaved_changes: Option<u64>,
+    /// Changes with each save, which resets `unsaved_changes`.
+    pub(crate) last_save: [Option<u64>; 2],
+    /// The eviction policy, which is `noeviction` while there is no memory limit.
+    pub(crate) policy: Option<String>,
+    /// Whether the server's JSON commands, if it has any, are those of Valkey's module.
+    pub(crate) has_valkey_dialect: bool,
 }
 
 impl Info {
@@ -50,6 +56,7 @@ impl Info {
         let fields: BTreeMap<&str, &str> =
             text.lines().filter_map(|line| line.split_once(':')).collect();
         let field = |name: &str| fields.get(name).copied().unwrap_or_default();
+        let has_module = |name: &str| text.contains(&format!("module:name={name},"));
         Some(Self {
             run_id: field("run_id").to_owned(),
             is_cluster: field("cluster_enabled") == "1",
@@ -61,7 +68,14 @@ impl Info {
             keys,
             expiring_keys,
             evicted_keys: field("evicted_keys").parse().unwrap_or(0),
-            unsaved_changes: field("rdb_changes_since_last_save").parse().unwrap_or(0),
+            unsaved_changes: field("rdb_changes_since_last_save").parse().ok(),
+            last_save: ["rdb_last_save_time", "rdb_saves"].map(|name| field(name).parse().ok()),
+            policy: match field("maxmemory") {
+                "0" => Some("noeviction".to_owned()),
+                _ => fields.get("maxmemory_policy").map(|it| it.escape_debug().to_string()),
+            },
+            has_valkey_dialect: has_module("json")
+                || fields.contains_key("valkey_version") && !has_module("ReJSON"),
         })
     }
 
@@ -80,6 +94,14 @@ impl Info {
             self.primary.is_some() && self.replication_id != before.replication_id;
         let has_restarted = has_new_primary || self.run_id != before.run_id;
         has_restarted && self.n_keys().saturating_mul(2) < before.n_keys()
+    }
+
+    /// Whether the counters prove that only expiry has changed the server's keys since `before`.
+    pub(crate) fn is_unchanged_since(&self, before: &Self) -> bool {
+        let counters = |it: &Self| (it.unsaved_changes, it.last_save, it.evicted_keys);
+        self.unsaved_changes.is_some()
+            && self.run_id == before.run_id
+            && counters(self) == counters(before)
     }
 
     fn n_keys(&self) -> u64 {
@@ -224,6 +246,31 @@ fn slot_range(text: &str) -> Option<RangeInclusive<u16>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn with_fields(fields: &str) -> Info {
+        Info::parse(&(fields.replace(' ', "\n") + "\n# Keyspace")).unwrap()
+    }
+
+    #[test]
+    fn a_save_or_a_missing_counter_can_hide_writes() {
+        let quiet = "rdb_changes_since_last_save:0 rdb_saves:1";
+        assert!(with_fields(quiet).is_unchanged_since(&with_fields(quiet)));
+        for change in ["rdb_changes_since_last_save:1", "rdb_saves:2", "evicted_keys:1", "run_id:b"]
+        {
+            let later = with_fields(&format!("{quiet} {change}"));
+            assert!(!later.is_unchanged_since(&with_fields(quiet)), "{change}");
+        }
+        assert!(!with_fields("").is_unchanged_since(&with_fields("")));
+    }
+
+    #[test]
+    fn the_policy_needs_a_limit_and_the_dialect_follows_the_module() {
+        let policy = |limit| with_fields(&format!("maxmemory:{limit} maxmemory_policy:p")).policy;
+        assert_eq!([policy(0).unwrap(), policy(1).unwrap()], ["noeviction", "p"]);
+        let servers =
+            ["module:name=json,", "valkey_version:9", "valkey_version:9 module:name=ReJSON,"];
+        assert_eq!(servers.map(|it| with_fields(it).has_valkey_dialect), [true, true, false]);
+    }
 
     const NODES: &str = "\
 a :7001@17001 myself,master - 0 0 1 connected 0-5460 12182 [5->-b]

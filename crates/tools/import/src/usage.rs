@@ -11,9 +11,9 @@ use crate::wire::Reply;
 const MAX_COMMANDS: usize = 1_000;
 /// The longest name that is taken for a command.
 const MAX_NAME_BYTES: usize = 128;
-/// What servers, Sentinel and the importer send for replication. The importer's other commands all
-/// exist in ringkv.
-const REPLICATION: &str = "cluster|failover cluster|replicate cluster|syncslots failover \
+/// What servers and Sentinel send for replication, and those of the importer's own commands that
+/// ringkv lacks.
+const IGNORED: &str = "acl|list cluster|failover cluster|replicate cluster|syncslots failover \
     psync replconf replicaof slaveof sync";
 
 /// What the source's servers have reported about their commands.
@@ -71,7 +71,7 @@ fn parse(line: &str) -> Option<(String, u64)> {
 }
 
 fn is_missing(name: &str) -> bool {
-    if REPLICATION.split(' ').any(|it| it == name) {
+    if IGNORED.split(' ').any(|it| it == name) {
         return false;
     }
     let Some((container, subcommand)) = name.split_once('|') else {

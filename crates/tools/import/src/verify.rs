@@ -7,7 +7,8 @@
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
 
-use crate::compare::{self, Difference};
+use crate::compare::{self, Depth};
+use crate::difference::Difference;
 use crate::error::Error;
 use crate::read::{self, Fetched, Found};
 use crate::scans::Scan;
@@ -35,6 +36,8 @@ pub(crate) struct Verifier<'a> {
     pub(crate) source: &'a mut Source,
     pub(crate) streams: &'a Streams,
     pub(crate) progress: &'a Progress,
+    /// With [`Depth::Elements`], every key is compared too, and a TTL must be the same.
+    pub(crate) depth: Depth,
 }
 
 impl Verifier<'_> {
@@ -78,7 +81,7 @@ impl Verifier<'_> {
         let Some(target) = self.source.settings.target(database) else { return Ok(None) };
         let mut next = Some(scan.cursor);
         let mut groups = read::Groups::new();
-        for _ in 0..max_batches {
+        for _ in 0..if self.depth == Depth::Elements { usize::MAX } else { max_batches } {
             if groups.is_empty() {
                 let Some(cursor) = next else { break };
                 let keys;
@@ -105,8 +108,12 @@ impl Verifier<'_> {
         batch: Vec<Fetched>,
     ) -> Result<Option<(Bytes, Difference)>, Error> {
         let mut different =
-            compare::differences(self.cluster, self.source, database, batch).await?;
-        different.retain(|(_, difference)| *difference != Difference::Expiry);
+            compare::differences(self.cluster, self.source, database, batch, self.depth).await?;
+        let tolerated = match self.depth {
+            Depth::Outline => Difference::Ttl,
+            Depth::Elements => Difference::Expiry,
+        };
+        different.retain(|(_, difference)| *difference > tolerated);
         if !different.is_empty() {
             self.streams.catch_up(self.source).await?;
         }

@@ -1,0 +1,259 @@
+//! Pure. Compares the settings of a source with those of the cluster (ADR 80).
+//!
+//! A difference is removed by changing a setting of the cluster, or fails the import, or is named
+//! in a warning if it puts no key at risk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bulk::Eviction;
+use resp::redis::{DATABASES, EventClasses};
+use ring::DatabaseSet;
+use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, STANDALONE, Setting, Target, Values};
+
+use crate::error::{Conflict, Error};
+use crate::wire::Reply;
+
+/// How many users a warning names.
+const MAX_LISTED_USERS: usize = 20;
+const NO_EVICTION: &str = "noeviction";
+
+/// How a source behaves. `None` stands for what it does not reveal.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Behavior {
+    pub(crate) is_file: bool,
+    pub(crate) is_cluster: bool,
+    pub(crate) has_json: bool,
+    /// Whether its JSON commands, if it has any, are those of Valkey's module.
+    pub(crate) has_valkey_dialect: bool,
+    /// The letters of `notify-keyspace-events`.
+    pub(crate) flags: Option<Vec<u8>>,
+    /// The eviction policy that is in effect.
+    pub(crate) policy: Option<String>,
+    /// The quoted names of the users, except for a default user without restrictions.
+    pub(crate) users: Option<BTreeSet<String>>,
+    /// The cluster's databases that the import selects.
+    pub(crate) selected: DatabaseSet,
+    /// Those of them that get keys.
+    pub(crate) used: DatabaseSet,
+}
+
+/// How the cluster behaves. The default has no settings, and evicts nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Destination {
+    pub(crate) values: Values,
+    /// The databases that answer CLUSTER.
+    pub(crate) answering: DatabaseSet,
+    pub(crate) evictions: BTreeMap<u32, Eviction>,
+    /// Whether no database has keys, so that no application depends on the settings.
+    pub(crate) is_empty: bool,
+}
+
+/// What an import does about the differences.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The values to set before the first key.
+    pub(crate) changes: Vec<(Target, i64)>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Destination {
+    /// A cluster that has just been created without options.
+    pub(crate) fn new_cluster() -> Self {
+        let mut values = Values::default();
+        values.insert(&DOCUMENTS, 1);
+        values.insert(&STANDALONE, DatabaseSet::NONZERO.bits().into());
+        Self { values, answering: DatabaseSet::from_iter([0]), is_empty: true, ..Self::default() }
+    }
+
+    fn value(&self, setting: &'static Setting, database: u8) -> i64 {
+        self.values.get(setting, database).unwrap_or(setting.off)
+    }
+}
+
+impl Behavior {
+    /// Adds a server's replies to CONFIG GET of the flags and to ACL LIST.
+    pub(crate) fn add_replies(&mut self, flags: &Reply, users: &Reply) {
+        match (flags.items(), &mut self.flags) {
+            ([_, Reply::Text(letters)], Some(flags)) => flags.extend(letters),
+            _ => self.flags = None,
+        }
+        match (users, &mut self.users) {
+            (Reply::Array(lines), Some(users)) => {
+                users.extend(lines.iter().filter_map(|line| user_name(line.text()?)));
+            }
+            _ => self.users = None,
+        }
+    }
+
+    /// With `keeps_settings`, the plan has a warning in place of each change and each conflict.
+    pub(crate) fn plan(&self, cluster: &Destination, keeps_settings: bool) -> Result<Plan, Error> {
+        let mut plan = Plan::default();
+        let conflicts =
+            [self.compare_eviction(cluster, &mut plan), self.compare_mode(cluster, &mut plan)];
+        for conflict in conflicts.into_iter().filter_map(Result::err) {
+            if !keeps_settings {
+                return Err(Error::Settings(conflict));
+            }
+            plan.warnings.push(conflict.to_string());
+        }
+        plan.changes.extend(self.changes(cluster, &DOCUMENTS, |_| self.has_json.into()));
+        self.compare_flags(cluster, &mut plan);
+        plan.warnings.extend(self.remarks());
+        if keeps_settings {
+            plan.warnings.extend(plan.changes.drain(..).map(|(target, value)| {
+                let text = (target.setting.format)(value);
+                format!("for the behavior of the source, run CONFIG SET {target} '{text}'")
+            }));
+        }
+        Ok(plan)
+    }
+
+    fn compare_eviction(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
+        let at_source = self.policy.as_deref().and_then(|policy| match policy.split_once('-')? {
+            ("volatile", _) => Some(Eviction::KeysWithTtl),
+            _ => Some(Eviction::AllKeys),
+        });
+        let in_cluster = |database: &u8| cluster.evictions.get(&u32::from(*database)).copied();
+        let differing = self.used.iter().filter(|it| in_cluster(it) != at_source);
+        let evicts_more =
+            |it: &u8| in_cluster(it).is_some() && at_source != Some(Eviction::AllKeys);
+        let more: DatabaseSet = self.used.iter().filter(evicts_more).collect();
+        let differing: DatabaseSet = differing.collect();
+        let (more, less) = (more & differing, differing - more);
+        let Some(policy) = &self.policy else {
+            plan.warnings.extend((!more.is_empty()).then(|| {
+                format!(
+                    "database {more} evicts keys, and the source's eviction policy is unknown; \
+                     unless it is a cache, start the cluster with --eviction {}",
+                    eviction_option(more, NO_EVICTION)
+                )
+            }));
+            return Ok(());
+        };
+        plan.warnings.extend((!less.is_empty()).then(|| {
+            format!(
+                "the source evicts keys by the policy {policy}, but database {less} does not, so \
+                 it can grow until writes fail; start the cluster with --eviction {}",
+                eviction_option(less, policy)
+            )
+        }));
+        let option = eviction_option(more, policy);
+        if more.is_empty() { Ok(()) } else { Err(Conflict::Evicts { databases: more, option }) }
+    }
+
+    /// Programs such as JuiceFS name their keys by the answer to CLUSTER.
+    fn compare_mode(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
+        let scope = if self.is_file { self.used } else { self.selected };
+        let databases =
+            if self.is_cluster { scope - cluster.answering } else { scope & cluster.answering };
+        let list = DatabaseSet::from_bits(cluster.value(&STANDALONE, 0) as u16);
+        if databases.is_empty() {
+            Ok(())
+        } else if cluster.answering == DatabaseSet::ALL - list {
+            plan.changes.push(((&STANDALONE).into(), (list ^ databases).bits().into()));
+            Ok(())
+        } else {
+            Err(Conflict::Discovery(databases))
+        }
+    }
+
+    /// Adds the source's flags to those of the cluster, which someone has set on purpose.
+    fn compare_flags(&self, cluster: &Destination, plan: &mut Plan) {
+        let (mut known, mut unknown) = (EventClasses::default(), BTreeSet::new());
+        for letter in self.flags.iter().flatten() {
+            match EventClasses::parse(&[*letter]) {
+                Ok(class) => known = known | class,
+                Err(_) => drop(unknown.insert(*letter)),
+            }
+        }
+        plan.changes.extend(self.changes(cluster, &NOTIFICATIONS, |it| it | i64::from(known.0)));
+        plan.warnings.extend((!unknown.is_empty()).then(|| {
+            format!(
+                "ringkv lacks the flags {} of the source's notify-keyspace-events; make sure that \
+                 no application needs those events",
+                bulk::escape_key(&Vec::from_iter(unknown))
+            )
+        }));
+    }
+
+    /// The changes that give each database the value that `wanted` derives from its present one.
+    fn changes(
+        &self,
+        cluster: &Destination,
+        setting: &'static Setting,
+        wanted: impl Fn(i64) -> i64,
+    ) -> Vec<(Target, i64)> {
+        let scope = if cluster.is_empty { DatabaseSet::ALL } else { self.selected };
+        let mut groups: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
+        for database in scope.iter() {
+            groups.entry(wanted(cluster.value(setting, database))).or_default().push(database);
+        }
+        let changes = groups.into_iter().filter_map(|(value, group)| {
+            let is_all = group.len() == usize::from(DATABASES);
+            let differing: DatabaseSet =
+                group.into_iter().filter(|it| cluster.value(setting, *it) != value).collect();
+            let target = Target { setting, databases: (!is_all).then_some(differing) };
+            (!differing.is_empty()).then_some((target, value))
+        });
+        changes.collect()
+    }
+
+    /// What is unknown, and what no setting of the cluster can replace.
+    fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
+        if self.flags.is_none() {
+            let cause = match self.is_file {
+                true => "a file does not record its server's settings or users",
+                false => "the source refuses CONFIG GET",
+            };
+            remarks.push(format!(
+                "{cause}, so notify-keyspace-events is unknown; if applications need keyspace \
+                 events, set it with CONFIG SET"
+            ));
+        }
+        match &self.users {
+            None if !self.is_file => remarks.push(
+                "the source refuses ACL LIST, so its users are unknown; define those that \
+                 applications need with --users-file"
+                    .to_owned(),
+            ),
+            Some(users) if !users.is_empty() => {
+                let mut names = Vec::from_iter(users.iter().take(MAX_LISTED_USERS).cloned());
+                let n_others = users.len() - names.len();
+                names.extend((n_others > 0).then(|| format!("and {n_others} more")));
+                remarks.push(format!(
+                    "the source's users and their access rules are not imported: {}; define them \
+                     with --users-file",
+                    names.join(", ")
+                ));
+            }
+            _ => {}
+        }
+        if self.has_json && self.has_valkey_dialect {
+            remarks.push(
+                "the source has Valkey's JSON commands, and ringkv follows RedisJSON; see \"Coming \
+                 from Valkey\" in the manual for the commands that give other results"
+                    .to_owned(),
+            );
+        }
+        remarks
+    }
+}
+
+/// The value of `--eviction` that gives these databases a policy.
+fn eviction_option(databases: DatabaseSet, policy: &str) -> String {
+    Vec::from_iter(databases.iter().map(|database| format!("{database}={policy}"))).join(",")
+}
+
+/// The quoted name in a line of ACL LIST, unless the user is disabled, or is the default user and
+/// may do everything. The rest of the line has hashes of passwords, and must not be shown.
+fn user_name(line: &[u8]) -> Option<String> {
+    let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+    let [_, name, rules @ ..] = &words[..] else { return None };
+    let has = |rule: &str| rules.contains(&rule.as_bytes());
+    let is_unrestricted = has("~*") && has("+@all") && !rules.iter().any(|it| it.starts_with(b"-"));
+    (has("on") && !(*name == b"default" && is_unrestricted)).then(|| bulk::escape_key(name))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! Pure. Tests of the comparison of settings.
+
+use super::*;
+
+fn set(list: &str) -> DatabaseSet {
+    DatabaseSet::parse(list.as_bytes()).unwrap()
+}
+
+/// A standalone server with JSON, whose keys go to database 2.
+fn server() -> Behavior {
+    Behavior {
+        has_json: true,
+        flags: Some(Vec::new()),
+        policy: Some(NO_EVICTION.to_owned()),
+        users: Some(BTreeSet::new()),
+        selected: set("2"),
+        used: set("2"),
+        ..Behavior::default()
+    }
+}
+
+fn in_use() -> Destination {
+    Destination { is_empty: false, ..Destination::new_cluster() }
+}
+
+fn changes(source: &Behavior, cluster: &Destination) -> String {
+    let changes = source.plan(cluster, false).unwrap().changes.into_iter();
+    let changes = changes.map(|(it, value)| format!("{it}={}", (it.setting.format)(value)));
+    Vec::from_iter(changes).join(" ")
+}
+
+fn warnings(source: &Behavior) -> String {
+    source.plan(&in_use(), false).unwrap().warnings.join("\n")
+}
+
+#[test]
+fn only_the_selected_databases_change_in_a_cluster_that_is_in_use() {
+    assert_eq!([changes(&server(), &in_use()), warnings(&server())], ["", ""]);
+    let source = Behavior { has_json: false, flags: Some(b"Ex".into()), ..server() };
+    let new = Destination::new_cluster();
+    assert_eq!(changes(&source, &new), "json-documents=no notify-keyspace-events=xE");
+    let mut cluster = in_use();
+    assert_eq!(changes(&source, &cluster), "json-documents@2=no notify-keyspace-events@2=xE");
+    cluster.values.0.insert(NOTIFICATIONS.name.to_owned(), "gK".to_owned());
+    assert_eq!(changes(&source, &cluster), "json-documents@2=no notify-keyspace-events@2=gxKE");
+
+    let plan = source.plan(&cluster, true).unwrap();
+    assert!(plan.changes.is_empty());
+    assert!(plan.warnings[0].ends_with("CONFIG SET json-documents@2 'no'"), "{plan:?}");
+}
+
+#[test]
+fn the_selected_databases_answer_cluster_like_the_source() {
+    let mut cluster = Destination { answering: DatabaseSet::ALL - set("2,3"), ..in_use() };
+    cluster.values.insert(&STANDALONE, set("2,3").bits().into());
+    let standalone = Behavior { selected: set("0,1,2"), ..server() };
+    assert_eq!(changes(&standalone, &cluster), "standalone-databases=0,1,2,3");
+    assert_eq!(changes(&Behavior { is_file: true, ..standalone.clone() }, &cluster), "");
+    let clustered = Behavior { is_cluster: true, ..standalone.clone() };
+    assert_eq!(changes(&clustered, &cluster), "standalone-databases=3");
+
+    // The routers' option overrides the list.
+    cluster.answering = DatabaseSet::EMPTY;
+    assert_eq!(changes(&standalone, &cluster), "");
+    let refused = clustered.plan(&cluster, false);
+    assert!(matches!(refused, Err(Error::Settings(Conflict::Discovery(_)))), "{refused:?}");
+}
+
+#[test]
+fn a_database_must_not_evict_what_the_source_keeps() {
+    use Eviction::{AllKeys, KeysWithTtl};
+    for (policy, eviction, fails, expected) in [
+        (Some(NO_EVICTION), Some(KeysWithTtl), true, "--eviction 2=noeviction"),
+        (Some("volatile-lru"), Some(AllKeys), true, "--eviction 2=volatile-lru"),
+        (Some("volatile-ttl"), Some(KeysWithTtl), false, ""),
+        (Some("allkeys-lfu"), Some(AllKeys), false, ""),
+        (Some("allkeys-lru"), Some(KeysWithTtl), false, "--eviction 2=allkeys-lru"),
+        (Some("allkeys-lru"), None, false, "--eviction 2=allkeys-lru"),
+        (None, Some(AllKeys), false, "policy is unknown"),
+        (None, None, false, ""),
+    ] {
+        let source = Behavior { policy: policy.map(str::to_owned), ..server() };
+        let evictions = eviction.map(|it| (2, it)).into_iter().chain([(3, AllKeys)]).collect();
+        let cluster = Destination { evictions, ..in_use() };
+        assert_eq!(source.plan(&cluster, false).is_err(), fails, "{policy:?}, {eviction:?}");
+        let text = source.plan(&cluster, true).unwrap().warnings.concat();
+        assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn users_unknown_flags_refusals_and_the_dialect_are_named() {
+    let array = |items: &[&'static str]| {
+        Reply::Array(items.iter().map(|it| Reply::Text((*it).into())).collect())
+    };
+    let mut source = Behavior { has_valkey_dialect: true, ..server() };
+    let users = [
+        "user default on nopass ~* &* +@all",
+        "user old off ~* +@all",
+        "user shop on #5e88 ~shop:* +@all",
+    ];
+    source.add_replies(&array(&[NOTIFICATIONS.name, "Exo"]), &array(&users));
+    assert_eq!(changes(&source, &in_use()), "notify-keyspace-events@2=xE");
+    let text = warnings(&source);
+    assert!(text.contains("imported: \"shop\";") && !text.contains("5e88"), "{text}");
+    assert!(text.contains("flags \"o\"") && text.contains("Valkey's JSON"), "{text}");
+    assert!(user_name(b"user default on nopass ~* +@all -keys").is_some());
+
+    source.users = Some((0..=MAX_LISTED_USERS).map(|number| number.to_string()).collect());
+    assert!(warnings(&source).contains("and 1 more;"));
+    source.add_replies(&array(&[]), &Reply::Error("NOPERM".to_owned()));
+    let text = warnings(&source);
+    assert!(text.contains("refuses CONFIG GET") && text.contains("refuses ACL LIST"), "{text}");
+}
