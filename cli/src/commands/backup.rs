@@ -183,7 +183,7 @@ struct RetentionArgs {
     #[arg(long, value_name = "N")]
     #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     keep_days: Option<u32>,
-    /// Keep the point before a flush, and the backups around a sharp drop, for this many days
+    /// Keep the state before a flush, a lost shard or a sharp drop for this many days
     #[arg(long, value_name = "N", default_value_t = backup::DEFAULT_HOLD_DAYS)]
     #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     hold_days: u32,
@@ -332,13 +332,17 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
     let archives = archive::list(&storage).await?;
     let header = ["backup", "cluster ID", "cluster", "keys", "size", "state", "lineage"];
     let table = (!rows.is_empty()).then(|| humanize::table(&header, &rows));
-    let sections = Vec::from_iter(table.into_iter().chain(archives.iter().map(archives::text)));
+    let losses = archive::losses(&storage, &backups, &archives).await?;
+    let sections = table.into_iter().chain(archives.iter().map(archives::text));
+    let sections = Vec::from_iter(sections.chain(archives::losses_text(&losses)));
     let text = match sections.is_empty() {
         true => format!("no backups in {}\n", storage.location()),
         false => sections.join("\n"),
     };
     let archives = Value::from_iter(archives.iter().map(archives::document));
-    Ok((json!({"backups": documents.collect::<Value>(), "archives": archives}), text))
+    let losses = Value::from_iter(losses.iter().map(archives::loss_document));
+    let backups = Value::from_iter(documents);
+    Ok((json!({"backups": backups, "archives": archives, "losses": losses}), text))
 }
 
 fn row(backup: &Listed) -> Vec<String> {

@@ -24,9 +24,10 @@ use crate::output::transfer_progress::with_progress;
 pub(crate) struct RestoreArgs {
     #[arg(help = LOCATION_HELP)]
     location: PathBuf,
-    /// ID of the backup or restore point, or `latest` for the newest backup
-    #[arg(long, default_value = "latest")]
-    id: Selector,
+    /// ID of the backup or restore point, or `latest` for the newest ordinary backup [default: the
+    /// newest of either kind, unless another may be meant]
+    #[arg(long)]
+    id: Option<Selector>,
     /// Restore the state at this time from a continuous backup: a date and time with a zone,
     /// `10 minutes ago`, or `latest`
     #[arg(long, value_name = "TIME", conflicts_with = "id", allow_hyphen_values = true)]
@@ -59,6 +60,9 @@ pub(crate) struct RestoreArgs {
     /// Succeed without restoring if the location is empty; has no effect with an ID or a time
     #[arg(long)]
     if_exists: bool,
+    /// Restore nothing, and fail if the location has a backup or restore point of this cluster
+    #[arg(long, conflicts_with_all = ["id", "at", "before_flush", "if_exists"])]
+    fail_if_exists: bool,
     /// Spread a database that was colocated over all shards, unless the cluster colocates it [env:
     /// RINGKV_REQUIRE_COLOCATION=false]
     #[arg(long, conflicts_with = "require_colocation")]
@@ -78,17 +82,17 @@ const EXAMPLES: &str = "\
 Examples:
   ringkv restore /mnt/backups
   ringkv restore s3://bucket/demo --id 20260314T030000.120Z-5f0c91ab --key-file backup.key
-  ringkv restore /mnt/backups --only 'user:*'                bring deleted keys back
-  ringkv restore /mnt/backups --only 'user:*' --overwrite    also undo changes to them
+  ringkv restore /mnt/backups --id latest --only 'user:*'    bring deleted keys back
+  ringkv restore /mnt/backups --id latest --overwrite        also undo changes to keys
   ringkv restore /mnt/backups --db 0:5                       restore database 0 as database 5
   ringkv restore /mnt/backups --at '2026-03-14 14:02 UTC'    needs `ringkv backup --follow`
   ringkv restore /mnt/backups --before-flush --db 0 --only '*'
   ringkv restore /mnt/backups --shard kv-1 --at '2026-03-14 14:02 UTC'
 
-Without --only, --shard or --overwrite, the target databases must be empty, and are compared with
-the backup at the end, so keep clients away until then. If a restore is interrupted, run it again.
-It never deletes keys, and skips those that have expired. `ringkv backup --help` explains the
-credentials.";
+Without --only, --shard or --overwrite, the target databases must be empty. They answer LOADING
+until they have been compared with the backup. If a restore is interrupted, run it again, or give it
+up with FLUSHDB or FLUSHALL. It never deletes keys, and skips those that have expired.
+`ringkv backup --help` explains the credentials.";
 
 impl RestoreArgs {
     fn options(&self) -> Result<RestoreOptions, Failure> {
@@ -104,7 +108,7 @@ impl RestoreArgs {
             moment: at.or(self.before_flush.then_some(Moment::BeforeFlush)),
             shard: self.shard.clone(),
             scratch: Scratch { directory, cache: self.cache_dir.clone() },
-            selector: self.id,
+            selector: self.id.unwrap_or(Selector::Unspecified),
             key: self.key.read()?,
             only: self.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
             overwrite: self.overwrite,
@@ -128,21 +132,21 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     let options = args.options()?;
     let may_skip = args.if_exists
-        && args.id == Selector::Latest
+        && matches!(args.id, None | Some(Selector::Latest))
         && matches!(options.moment, None | Some(Moment::Latest));
     let work = Box::pin(async {
+        if args.fail_if_exists {
+            return backup::require_no_backup(&cluster, &storage).await.map(|()| None);
+        }
         if may_skip && backup::has_nothing_to_restore(&cluster, &storage).await? {
             return Ok(None);
         }
-        let restored = backup::restore(&cluster, &storage, &options, &progress).await?;
-        if restored.keys == 0 && !options.databases.is_all() {
-            progress.warn(format!("no key of the backup is selected by {}", options.databases));
-        }
-        Ok(Some(restored))
+        backup::restore(&cluster, &storage, &options, &progress).await.map(Some)
     });
     let restored = with_progress(&progress, args.job.with_timeout(&storage, work)).await?;
     let Some(restored) = restored else {
-        let text = format!("{} has no backup; nothing was restored\n", storage.location());
+        let whose = if args.fail_if_exists { " of this cluster" } else { "" };
+        let text = format!("{} has no backup{whose}; nothing was restored\n", storage.location());
         return Ok((json!({"id": null, "keys": 0, "no_backup": true}), text));
     };
 
@@ -157,8 +161,6 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
             "{source} has already been restored into this cluster; to restore keys again, pass \
              --id {id} with --only or --overwrite\n"
         )
-    } else if keys == 0 && !args.only.is_empty() {
-        format!("no key in {source} matches --only, so none was restored\n")
     } else {
         let [written, existing, expired] = [written, existing, expired].map(humanize::count);
         format!(

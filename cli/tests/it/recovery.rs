@@ -177,11 +177,14 @@ async fn a_copy_of_a_half_imported_cluster_says_so() {
     };
     assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
     assert_fails(&cluster, "restore saved --if-exists", "unfinished import");
-    assert_warns(&run(&cluster, "backup saved"), "import");
+    let created = run(&cluster, "backup saved");
+    assert_warns(&created, "import");
+    let id = created["id"].as_str().unwrap();
     let exported = cluster.command("export dump.rdb").output().unwrap();
     assert!(String::from_utf8_lossy(&exported.stderr).contains("warning: an import"));
     cluster.send_commands("FLUSHALL");
-    assert_warns(&run(&cluster, "restore saved"), "import");
+    assert_fails(&cluster, "restore saved", "unfinished import");
+    assert_warns(&run(&cluster, &format!("restore saved --id {id}")), "import");
     cluster.stop();
 }
 

@@ -1,9 +1,9 @@
-//! Pure. Describes an archive for `ringkv backup list`.
+//! Pure. Describes archives and losses for `ringkv backup list`.
 
 use std::collections::BTreeMap;
 
-use backup::BackupId;
 use backup::archive::{Flush, Overview, format_time};
+use backup::{BackupId, Loss};
 use serde_json::{Value, json};
 
 use crate::output::humanize;
@@ -35,6 +35,21 @@ pub(super) fn period((from, to): (BackupId, BackupId)) -> Value {
     json!({"from": time(from), "to": time(to), "from_id": from, "to_id": to})
 }
 
+pub(super) fn loss_document(loss: &Loss) -> Value {
+    let mut document = period((loss.before, loss.after));
+    document["shard"] = json!(loss.accepted.shard);
+    document
+}
+
+/// A table of the losses in a location, if it has any.
+pub(super) fn losses_text(losses: &[Loss]) -> Option<String> {
+    let rows = Vec::from_iter(losses.iter().map(|Loss { accepted, before, after, .. }| {
+        vec![accepted.shard.escape_debug().to_string(), before.to_string(), after.to_string()]
+    }));
+    let header = ["lost shard", "last state with its keys", "first state without"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
 pub(super) fn document(archive: &Overview) -> Value {
     let intervals = archive.intervals.iter().map(|it| period((it.first, it.last)));
     let flushes = archive.flushes.iter().map(|flush| {
@@ -43,11 +58,7 @@ pub(super) fn document(archive: &Overview) -> Value {
         document["routine"] = json!(flush.is_routine);
         document
     });
-    let losses = archive.losses.iter().map(|loss| {
-        let mut document = period((loss.before, loss.after));
-        document["shard"] = json!(loss.shard);
-        document
-    });
+    let losses = archive.losses.iter().map(loss_document);
     json!({
         "cluster_id": archive.path.cluster_id,
         "lineage": archive.path.lineage,
@@ -69,9 +80,9 @@ pub(super) fn text(archive: &Overview) -> String {
         _ => (flush.before, flush.after, format!("flush of database {}", flush.databases)),
     });
     let gaps = gaps(archive).map(|(from, to)| (from, to, "gap".to_owned()));
-    let losses = losses.iter().map(|it| {
-        (it.before, it.after, format!("lost log or data of {}", it.shard.escape_debug()))
-    });
+    let losses = losses
+        .iter()
+        .map(|it| (it.before, it.after, format!("loss of {}", it.accepted.shard.escape_debug())));
     let mut periods = Vec::from_iter(intervals.chain(gaps).chain(flushes).chain(losses));
     periods.sort_by_key(|(from, ..)| *from);
     let rows = periods.into_iter().map(|(from, to, what)| vec![what, time(from), time(to)]);

@@ -76,8 +76,8 @@ fn text(history: &History, query: &HistoryQuery, command: Option<&str>) -> Strin
         text += "unknown: the log of that period is incomplete, so the key may have changed\n";
     }
     if history.changes.iter().any(|it| it.effect == Effect::Lost) {
-        text += "lost: the key's shard lost its log; if it also lost its data, later points lack \
-                 the key until it is written\n";
+        text += "lost: the key's shard lost its data, so later points lack the key until it is \
+                 written\n";
     }
     if let Some(command) = command {
         text += &format!("to restore the last value that was replaced or removed:\n  {command}\n");

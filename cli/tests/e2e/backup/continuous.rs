@@ -1,5 +1,6 @@
 //! Continuous backup: `ringkv backup --follow`, and restores of its points.
 
+mod choice;
 mod faults;
 mod load;
 
@@ -114,7 +115,8 @@ fn every_type_is_restored_from_an_encrypted_archive_and_from_the_cache() -> anyh
         for command in [verify(archive.path()), at(&wanted.time)] {
             require_failure(command, &["encrypted", "--key-file"]).await?;
         }
-        require_failure(archive.restore(&target).arg(&key), &["--at latest"]).await?;
+        require_failure(archive.restore(&target).args([&key, "--id=latest"]), &["--at latest"])
+            .await?;
         require_failure(at(wanted.time.trim_end_matches('Z')).arg(&key), &["zone"]).await?;
         require_failure(at("1 day ago").arg(&key), &["outside", &points[0].id]).await?;
 
@@ -159,7 +161,6 @@ fn a_flush_is_undone_in_a_spare_database_and_in_the_live_one() -> anyhow::Result
         ensure!(table.contains("restorable") && table.contains("flush of database"), "{table}");
 
         let undo = |map: &str| archive.restore(&cluster).args(["--before-flush", "--db", map]);
-        // Each restore waits for the next point, or for a timeout if the cluster is idle.
         let spare = undo("0:5");
         let everywhere = archive.restore(&cluster).args(["--before-flush", "--only=*"]);
         let (restored, ..) = tokio::try_join!(

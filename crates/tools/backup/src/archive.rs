@@ -12,6 +12,7 @@ mod follow;
 mod fuzzing;
 mod history;
 mod incomplete;
+mod losses;
 mod moment;
 mod names;
 mod parallelism;
@@ -25,11 +26,13 @@ mod selection;
 mod timeline;
 mod verify;
 
+pub(crate) use catalog::newest_points;
 pub use catalog::{Overview, list};
 pub use follow::{DEFAULT_INTERVAL, Event, FollowOptions, follow};
 #[cfg(feature = "testing")]
 pub use fuzzing::fuzz_point;
 pub use history::{Effect, History, HistoryQuery, KeyChange, history};
+pub use losses::losses;
 pub use moment::{Moment, format_time};
 pub use names::ArchivePath;
 pub use prune::prune;
@@ -37,9 +40,9 @@ pub use rebuild::Scratch;
 #[cfg(feature = "testing")]
 pub use rebuild::pages_of;
 pub(crate) use rebuild::rebuild;
-pub(crate) use select::{Wanted, newest_points, select};
+pub(crate) use select::{Chosen, Wanted, select};
 pub(crate) use selection::Selection;
-pub use timeline::{Flush, Interval, Loss};
+pub use timeline::{Flush, Interval};
 pub use verify::{Verified, verify};
 
 #[cfg(test)]

@@ -21,7 +21,10 @@ const MAX_CONCURRENT_DELETES: usize = 16;
 /// Selects a backup in a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selector {
-    /// The newest complete backup.
+    /// The user has named none. A restore takes the newest backup or restore point, unless it is
+    /// unclear whether that is meant. Otherwise, this equals [`Self::Latest`].
+    Unspecified,
+    /// The newest complete ordinary backup.
     Latest,
     /// The backup with this ID.
     Id(BackupId),
@@ -145,16 +148,15 @@ pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), E
     Ok(())
 }
 
-/// Finds the selected backup. If `own` names a cluster, the latest is one of its backups.
+/// Finds the selected ordinary backup.
 pub(crate) async fn select(
     storage: &Storage,
     selector: Selector,
-    own: Option<&str>,
     progress: &Progress,
 ) -> Result<BackupPath, Error> {
     let selected = match selector {
-        Selector::Latest => {
-            let backups = list_of(storage, own).await?;
+        Selector::Unspecified | Selector::Latest => {
+            let backups = list(storage).await?;
             let latest = policy::latest(&backups, SystemClock::new().unix_ms());
             latest.iter().flat_map(|it| &it.warnings).for_each(|warning| progress.warn(warning));
             latest.map(|it| it.path.clone()).map_err(|doubt| doubt.to_string())
@@ -228,7 +230,10 @@ async fn paths_of_cluster(storage: &Storage, cluster_id: &str) -> Result<Vec<Bac
     Ok(ids.map(|id| BackupPath { id, cluster_id: cluster_id.to_owned() }).collect())
 }
 
-async fn read_states(storage: &Storage, paths: Vec<BackupPath>) -> Result<Vec<Listed>, Error> {
+pub(crate) async fn read_states(
+    storage: &Storage,
+    paths: Vec<BackupPath>,
+) -> Result<Vec<Listed>, Error> {
     let read = |path| async move {
         let state = match read_manifest(storage, &path).await {
             Ok((manifest, _)) => State::Complete(manifest.summary()),

@@ -15,6 +15,7 @@ mod error;
 mod layout;
 mod lineage;
 mod location;
+mod loss;
 mod manifest;
 mod policy;
 mod read;
@@ -30,12 +31,13 @@ pub use error::{Defect, Error, StorageProblem};
 pub use layout::{BackupId, BackupPath};
 pub use lineage::{Lineage, Restoration};
 pub use location::{Location, Provider};
+pub use loss::Loss;
 pub use manifest::Summary;
 #[cfg(feature = "testing")]
 pub use manifest::fuzz_manifest;
 pub use policy::{DEFAULT_HOLD_DAYS, Listed, Pruning, Retention, State};
 pub use read::verify;
-pub use restore::{RestoreOptions, Restored, has_nothing_to_restore, restore};
+pub use restore::{RestoreOptions, Restored, has_nothing_to_restore, require_no_backup, restore};
 pub use storage::{Environment, Storage, StorageOptions};
 
 #[cfg(test)]

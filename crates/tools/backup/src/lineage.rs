@@ -8,6 +8,7 @@ pub(crate) mod stored;
 
 use ring::Point;
 use serde::{Deserialize, Serialize};
+use shard_api::AcceptedLoss;
 
 use crate::error::Error;
 use crate::layout::BackupId;
@@ -20,6 +21,9 @@ pub struct Lineage {
     pub(crate) parent: Option<Parent>,
     /// The last restore into the cluster of a whole backup, or of the shard that held the lineage.
     pub restored: Option<Restoration>,
+    /// The cluster's accepted losses whose keys have been restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) repaired: Vec<AcceptedLoss>,
 }
 
 /// The lineage that the same data had before, under the same cluster ID and name.
@@ -78,7 +82,7 @@ impl Record {
     }
 
     pub(crate) fn into_lineage(self, restored: Option<Restoration>) -> Lineage {
-        Lineage { id: self.id, parent: self.parent, restored }
+        Lineage { id: self.id, parent: self.parent, restored, repaired: Vec::new() }
     }
 }
 

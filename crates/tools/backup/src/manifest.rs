@@ -11,6 +11,7 @@ use ring::{DatabaseSet, Point, RingRange};
 use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, SETTINGS, STANDALONE, Values};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shard_api::AcceptedLoss;
 
 use crate::census::{Cohort, MAX_COHORTS};
 use crate::crypto::{Cipher, Hex256, Key};
@@ -53,6 +54,9 @@ pub(crate) struct Manifest {
     /// Release 0.3.0 and earlier record none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<Settings>,
+    /// The accepted losses. Release 0.5.0 and earlier record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) losses: Option<Vec<AcceptedLoss>>,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) shards: Vec<Shard>,
 }
@@ -139,6 +143,8 @@ pub struct Summary {
     pub cluster_name: Option<String>,
     /// Where the data comes from. Earlier releases did not record that.
     pub lineage: Option<Lineage>,
+    /// The losses that the cluster had accepted, if they were recorded.
+    pub losses: Option<Vec<AcceptedLoss>>,
     /// The databases that are known to have been colocated.
     pub colocated_databases: DatabaseSet,
     /// Whether an import into the cluster was unfinished.
@@ -296,6 +302,7 @@ impl Manifest {
         Summary {
             cluster_name: self.cluster_name.clone(),
             lineage: self.lineage.clone(),
+            losses: self.losses.clone(),
             colocated_databases: self.colocated_databases,
             during_import: self.during_import,
             database_keys: self

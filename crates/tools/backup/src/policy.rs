@@ -3,15 +3,17 @@
 mod latest;
 mod retention;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use resp::redis::DATABASES;
 
-pub(crate) use self::latest::latest;
+pub(crate) use self::latest::{during_import, latest, newest};
 pub use self::retention::{Pruning, Retention};
 use crate::census::{Amount, Cohort};
 use crate::error::Defect;
 use crate::layout::BackupPath;
+use crate::loss::{self, Loss, Record};
 use crate::manifest::Summary;
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -83,6 +85,12 @@ impl<'a> Complete<'a> {
         (&self.path.cluster_id, self.summary.cluster_name.as_deref(), self.summary.lineage_id())
     }
 
+    pub(crate) fn record(self) -> Record {
+        let Summary { losses, lineage, .. } = self.summary;
+        let repaired = lineage.as_ref().map(|it| it.repaired.clone()).unwrap_or_default();
+        Record { id: self.path.id, losses: losses.clone(), repaired }
+    }
+
     fn unix_ms(self) -> u64 {
         self.path.id.unix_ms()
     }
@@ -92,9 +100,9 @@ impl<'a> Complete<'a> {
     }
 }
 
-/// Two consecutive backups between which data may have been lost.
+/// Two consecutive backups between which data may have been deleted by accident.
 #[derive(Clone, Copy, Debug)]
-struct Loss<'a> {
+struct Decline<'a> {
     before: Complete<'a>,
     after: Complete<'a>,
     /// The database, if the loss does not show in the total.
@@ -105,7 +113,7 @@ struct Loss<'a> {
     counts: (u64, u64),
 }
 
-impl fmt::Display for Loss<'_> {
+impl fmt::Display for Decline<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { before, after, database, unit, counts: (from, to) } = self;
         let place = database.map(|number| format!(" in database {number}")).unwrap_or_default();
@@ -117,7 +125,7 @@ impl fmt::Display for Loss<'_> {
     }
 }
 
-impl<'a> Loss<'a> {
+impl<'a> Decline<'a> {
     /// Looks for a sharp drop, any drop to an unfinished import, or an emptied database.
     fn between(before: Complete<'a>, after: Complete<'a>) -> Option<Self> {
         let loss = |database, unit, counts| Self { before, after, database, unit, counts };
@@ -190,9 +198,38 @@ pub(crate) const fn is_sharp_drop(before: u64, after: u64) -> bool {
     after.saturating_mul(2) < before
 }
 
-/// Finds the losses in a history. Both are oldest first.
-fn losses<'a>(history: &[Complete<'a>]) -> Vec<Loss<'a>> {
-    history.windows(2).filter_map(|pair| Loss::between(pair[0], pair[1])).collect()
+/// Finds the declines in a history. Both are oldest first.
+fn declines<'a>(history: &[Complete<'a>]) -> Vec<Decline<'a>> {
+    history.windows(2).filter_map(|pair| Decline::between(pair[0], pair[1])).collect()
+}
+
+/// The accepted losses between `states`, given oldest first. They may span lineages.
+pub(crate) fn accepted_losses(states: &[Listed]) -> Vec<Loss> {
+    let mut clusters = BTreeMap::<_, Vec<_>>::new();
+    for state in states.iter().filter_map(Listed::complete) {
+        let (cluster_id, name, _) = state.lineage();
+        clusters.entry((cluster_id, name)).or_default().push(state.record());
+    }
+    clusters.into_values().flat_map(loss::among).collect()
+}
+
+/// The newest of the `states` that has this cluster name or, without one, this ID. An unreadable
+/// one counts unless a readable one shows that its cluster ID belongs to another name.
+pub(crate) fn newest_of<'a>(
+    states: &'a [Listed],
+    cluster_id: &str,
+    name: Option<&str>,
+) -> Option<&'a Listed> {
+    let is_own = |state: &&Listed| {
+        let Some(name) = name else { return state.path.cluster_id == cluster_id };
+        let mut siblings = states.iter().filter(|it| it.path.cluster_id == state.path.cluster_id);
+        match state.summary() {
+            Some(_) => !state.is_foreign_to(name),
+            None => !siblings.any(|it| it.is_foreign_to(name)),
+        }
+    };
+    let finished = states.iter().filter(|state| state.state != State::Unfinished);
+    finished.filter(is_own).max_by_key(|state| state.path.id)
 }
 
 #[cfg(test)]

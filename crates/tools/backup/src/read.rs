@@ -28,7 +28,7 @@ pub async fn verify(
     key: Option<&Key>,
     progress: &Progress,
 ) -> Result<(BackupId, Summary), Error> {
-    let path = catalog::select(storage, selector, None, progress).await?;
+    let path = catalog::select(storage, selector, progress).await?;
     let backup = Backup::open(storage, &path, key).await?;
     catalog::check_files(storage, &backup.manifest).await?;
     if backup.manifest.during_import {

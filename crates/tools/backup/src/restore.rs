@@ -21,7 +21,7 @@ use resp::redis::Glob;
 use shell::rng::{OsRng, Rng as _};
 
 use self::adopt::Occupancy;
-pub use self::choice::{RestoreOptions, has_nothing_to_restore, restore};
+pub use self::choice::{RestoreOptions, has_nothing_to_restore, require_no_backup, restore};
 use self::keys::{is_selected, renumber};
 use self::target::{Keys, Source, Step, Target};
 use crate::budget::Budget;

@@ -47,7 +47,8 @@ fn draft<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, n_shards: u128) 
         pause_us: 0,
         shards: (0..n_shards).map(shard).collect(),
     };
-    let lineage = Lineage { id: "lineage".to_owned(), parent: None, restored: None };
+    let lineage =
+        Lineage { id: "lineage".to_owned(), parent: None, restored: None, repaired: Vec::new() };
     Draft::new(storage, &snapshot, lineage, false, key).unwrap()
 }
 
@@ -92,7 +93,7 @@ async fn verify_latest(storage: &Storage, key: Option<&Key>) -> Result<Summary, 
 }
 
 async fn contents(storage: &Storage, key: Option<&Key>) -> Vec<Item> {
-    let path = catalog::select(storage, Selector::Latest, None, &Progress::new()).await.unwrap();
+    let path = catalog::select(storage, Selector::Latest, &Progress::new()).await.unwrap();
     let items = RefCell::new(Vec::new());
     let collect = async |rdb, ()| {
         items.borrow_mut().extend(Reader::from_bytes(rdb, chunk::LIMITS).map(Result::unwrap));
@@ -373,7 +374,7 @@ async fn a_backup_has_the_lowest_format_that_covers_all_its_pages() {
 #[tokio::test]
 async fn the_cohorts_and_settings_of_a_manifest_stay_readable() {
     let storage = open(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/settings"));
-    let path = catalog::select(&storage, Selector::Latest, None, &Progress::new()).await.unwrap();
+    let path = catalog::select(&storage, Selector::Latest, &Progress::new()).await.unwrap();
     let (manifest, file) = catalog::read_manifest(&storage, &path).await.unwrap();
     assert_eq!(manifest.encode(None).unwrap(), file);
     let settings = manifest.settings.unwrap();

@@ -52,9 +52,10 @@ fn a_bad_segment_fails_the_restore_before_any_write_and_names_a_good_point() -> 
         require_detection("missing", &format!("--id={}", next.id)).await?;
 
         verify(archive.path()).args(["--id", &good.id]).json().await?;
-        let restored = archive.restore(&target).arg("--at=latest").json().await?;
-        let has_warned = restored["warnings"].to_string().contains("are missing");
-        ensure!(restored["id"] == good.id && has_warned, "{restored}");
+        let choice = format!("--id {}", good.id);
+        require_failure(archive.restore(&target).arg("--at=latest"), &["are missing", &choice])
+            .await?;
+        archive.restore(&target).args(["--id", &good.id]).json().await?;
         require_all(&target, 0, "good").await
     })
 }
@@ -111,7 +112,9 @@ fn a_lost_log_is_reported_as_a_gap_between_two_good_points() -> anyhow::Result<(
         let after = archiver.stop().await?.remove(0);
         let before = after.gap_after.as_deref().context("the point reports no gap")?;
 
-        let gaps = overview(archive.path()).await?["gaps"].take();
+        let listed = overview(archive.path()).await?;
+        ensure!(listed["losses"] == json!([]), "{listed}");
+        let gaps = &listed["gaps"];
         let ends = json!([gaps[0]["from_id"], gaps[0]["to_id"]]);
         ensure!(ends == json!([before, after.id]) && gaps[1].is_null(), "{gaps}");
         let inside = archive.restore(&cluster).arg(format!("--at={}", after.unix_ms - 1));

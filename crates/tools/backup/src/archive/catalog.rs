@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bulk::Progress;
 use engine::Change;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use ring::DatabaseSet;
 
 use super::names::{ArchivePath, PointName, day_of, hour_of, is_lineage, segment_name};
-use super::point::{LostLogs, RestorePoint};
+use super::point::RestorePoint;
 use super::recipe::Recipe;
 use super::segment::Segment;
 use super::selection::Selection;
-use super::timeline::{Flush, Interval, Loss, Timeline};
+use super::timeline::{Flush, Interval, Timeline};
 use crate::budget::{Budget, Reservation};
 use crate::crypto::{Cipher, Key};
 use crate::error::{Defect, Error};
-use crate::layout::{BackupId, LOG_DIRECTORY, is_cluster_id};
-use crate::manifest::{MAX_MANIFEST_BYTES, authenticate};
-use crate::policy::{DAY_MS, DEFAULT_HOLD_DAYS, MAX_CLOCK_SKEW_MS};
+use crate::layout::{BackupId, BackupPath, LOG_DIRECTORY, is_cluster_id};
+use crate::loss::Loss;
+use crate::manifest::{MAX_MANIFEST_BYTES, Summary, authenticate};
+use crate::policy::{Listed, MAX_CLOCK_SKEW_MS, State};
 use crate::storage::Storage;
 
 /// Most files of an archive are small, so their number limits the speed.
@@ -27,8 +27,6 @@ pub(super) const MAX_CONCURRENT_FILES: usize = 16;
 /// The same for a reader that a user is waiting for.
 pub(super) const MAX_CONCURRENT_READS: usize = 48;
 const MAX_CONCURRENT_LISTINGS: usize = 4;
-/// A restore warns of the newest losses. `ringkv backup list` shows all.
-const MAX_LOSS_WARNINGS: usize = 5;
 
 /// What an archive can restore, judging by its manifests' names, and by the manifests around gaps.
 #[derive(Clone, Debug)]
@@ -53,7 +51,7 @@ pub async fn list(storage: &Storage) -> Result<Vec<Overview>, Error> {
     let mut overviews = Vec::new();
     for path in paths(storage).await? {
         let archive = Archive::open(storage, path, 0).await?;
-        let losses = archive.losses(0, u64::MAX).await?;
+        let losses = Box::pin(archive.losses()).await?.losses;
         let Archive { path, timeline, .. } = archive;
         let mut flushes = timeline.flushes();
         flushes.retain(|flush| timeline.is_restorable(flush.before));
@@ -105,6 +103,37 @@ pub(super) async fn newest(
         }
     }
     Ok(None)
+}
+
+/// The newest point of each archive as of a Unix time, described as a backup.
+pub(crate) async fn newest_points(storage: &Storage, now_ms: u64) -> Result<Vec<Listed>, Error> {
+    let mut points = Vec::new();
+    for path in paths(storage).await? {
+        if let Some(name) = newest(storage, &path, now_ms).await? {
+            points.push(as_backup(storage, &path, name).await?);
+        }
+    }
+    Ok(points)
+}
+
+pub(super) async fn as_backup(
+    storage: &Storage,
+    path: &ArchivePath,
+    name: PointName,
+) -> Result<Listed, Error> {
+    let state = match peek(storage, path, name).await {
+        Ok((RestorePoint { source, .. }, _)) => State::Complete(Summary {
+            cluster_name: source.cluster_name,
+            lineage: Some(source.lineage),
+            losses: source.losses,
+            during_import: source.during_import,
+            is_uncounted: true,
+            ..Summary::default()
+        }),
+        Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
+        Err(error) => return Err(error),
+    };
+    Ok(Listed { path: BackupPath { id: name.id, cluster_id: path.cluster_id.clone() }, state })
 }
 
 /// Reads a manifest without authenticating it. Also returns its file.
@@ -185,66 +214,6 @@ impl<'a> Archive<'a> {
             problem: format!("a manifest that point {id} needs is missing, or has been pruned"),
             advice: self.timeline.advice(id.unix_ms(), false),
         })
-    }
-
-    /// The losses that ended between two Unix times and can be undone, oldest first.
-    pub(super) async fn losses(&self, from_ms: u64, to_ms: u64) -> Result<Vec<Loss>, Error> {
-        let mut gap_ends = Vec::new();
-        for after in self.timeline.points() {
-            if after.follows_gap
-                && (from_ms..=to_ms).contains(&after.unix_ms())
-                && after.previous.is_none_or(|id| self.timeline.is_restorable(id))
-            {
-                gap_ends.push(*after);
-            }
-        }
-        let reads = stream::iter(gap_ends).map(|after| async move {
-            match Box::pin(self.losses_before(after)).await {
-                // `verify` reports the damage, which must not stop a listing or a later restore.
-                Err(Error::Unusable { .. }) => Ok(Vec::new()),
-                losses => losses,
-            }
-        });
-        reads.buffered(MAX_CONCURRENT_LISTINGS).try_concat().await
-    }
-
-    /// The losses in the gap that ends with a point.
-    async fn losses_before(&self, after: PointName) -> Result<Vec<Loss>, Error> {
-        let (later, _) = peek(self.storage, &self.path, after).await?;
-        let other;
-        let (archive, before) = match (after.previous, &later.lost_logs) {
-            (Some(id), _) => (self, id),
-            (None, Some(LostLogs { predecessor: Some((lineage, id)), .. }))
-                if is_lineage(lineage) =>
-            {
-                let path = ArchivePath { lineage: lineage.clone(), ..self.path.clone() };
-                other = Self::open(self.storage, path, 0).await?;
-                (&other, *id)
-            }
-            (None, _) => return Ok(Vec::new()),
-        };
-        let Ok(name) = archive.restorable(before) else { return Ok(Vec::new()) };
-        let (earlier, _) = peek(self.storage, &archive.path, name).await?;
-        let loss = |shard: &str| Loss { shard: shard.to_owned(), before, after: after.id };
-        Ok(later.restarted_shards(&earlier).into_iter().map(loss).collect())
-    }
-
-    /// Warns if a point may lack the keys of a shard, because of a recent loss.
-    pub(crate) async fn warn_of_losses(&self, id: BackupId, progress: &Progress) {
-        let from_ms = id.unix_ms().saturating_sub(u64::from(DEFAULT_HOLD_DAYS) * DAY_MS);
-        match self.losses(from_ms, id.unix_ms()).await {
-            Ok(losses) => {
-                for Loss { shard, before, .. } in losses.iter().rev().take(MAX_LOSS_WARNINGS) {
-                    let shard = shard.escape_debug();
-                    progress.warn(format!(
-                        "shard {shard} lost its log after point {before}; if it also lost its \
-                         data, later points lack those keys; unless you have done so, restore \
-                         them with --shard {shard} --id {before}"
-                    ));
-                }
-            }
-            Err(error) => progress.warn(format!("cannot tell whether a shard was lost: {error}")),
-        }
     }
 
     /// The databases that were colocated at a point.

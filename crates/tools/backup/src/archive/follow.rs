@@ -6,7 +6,6 @@ mod backlog;
 mod chain;
 mod cuts;
 mod maintenance;
-mod predecessor;
 mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -246,11 +245,10 @@ impl<'a> Archiver<'a> {
             let writer = self.retry(async || self.writer_for(&cut).await).await?;
             let former = self.writer.replace(Some(Rc::clone(&writer)));
             let mut earlier = Vec::new();
-            if former.is_none_or(|former| former.path != writer.path) {
-                match writer.stored.get() {
-                    Some(stored) => earlier = Box::pin(self.recover_cuts(stored, &cut)).await,
-                    None => Box::pin(self.look_for_loss(&writer, &cut)).await,
-                }
+            if former.is_none_or(|former| former.path != writer.path)
+                && let Some(stored) = writer.stored.get()
+            {
+                earlier = Box::pin(self.recover_cuts(stored, &cut)).await;
             }
             for cut in earlier.iter().chain([&cut]) {
                 // The clocks of two routers can differ, but the times of points must rise.
@@ -276,14 +274,6 @@ impl<'a> Archiver<'a> {
             ));
             Vec::new()
         })
-    }
-
-    /// Has the first point of a lineage name the shards that have been lost since the one before.
-    async fn look_for_loss(&self, writer: &Writer<'_>, first: &Cut) {
-        match predecessor::lost_logs(self.storage, &self.cluster(), first).await {
-            Ok(lost_logs) => writer.chain.borrow_mut().lost_logs = lost_logs,
-            Err(error) => self.warn(format!("cannot tell whether a shard was lost: {error}")),
-        }
     }
 
     /// Continues the current chain of points, or else the stored one, or else starts a new one.

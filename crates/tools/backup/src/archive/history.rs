@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bulk::Progress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use ring::RangeSet;
 use store::RecordKey;
 
 use self::route::{Leg, Route};
@@ -16,10 +17,12 @@ use self::trail::{Outcome, Sighting, Sightings, Trail};
 use super::catalog::{Archive, MAX_CONCURRENT_READS, paths};
 use super::names::{ArchivePath, PointName};
 use super::segment::Segment;
-use super::timeline::{Loss, Timeline};
+use super::selection::Selection;
+use super::timeline::Timeline;
 use crate::crypto::{Cipher, Key};
 use crate::error::{Defect, Error};
 use crate::layout::BackupId;
+use crate::loss::Loss;
 use crate::storage::Storage;
 
 /// Whose history to find.
@@ -103,7 +106,7 @@ pub async fn history(
     }
     let mut histories = Vec::new();
     for archive in &archives {
-        histories.push(Box::pin(search(archive, query, key, progress)).await?);
+        histories.push(Box::pin(search(archive, &archives, query, key, progress)).await?);
     }
     Ok(histories)
 }
@@ -129,8 +132,25 @@ fn sequence(timeline: &Timeline, since_ms: u64) -> Vec<PointName> {
     names
 }
 
+/// The ranges that a shard owned before its loss, unless the manifests that tell cannot be read.
+async fn lost_ranges(
+    archives: &[Archive<'_>],
+    loss: &Loss,
+    key: Option<&Key>,
+    progress: &Progress,
+) -> Result<Option<RangeSet>, Error> {
+    let shard = loss.accepted.shard.as_str();
+    let archive = archives.iter().find(|it| it.timeline.get(loss.before).is_some());
+    let Some(archive) = archive else { return Ok(None) };
+    let read = archive.recipe_of(loss.before, key, &Selection::All, Some(shard)).await;
+    let Some((recipe, _)) = skip_unreadable(read, progress)? else { return Ok(None) };
+    let mut shards = recipe.point.shards.iter().zip(recipe.shards);
+    Ok(shards.find(|(listed, _)| listed.name == shard).map(|(_, it)| it.ranges.into()))
+}
+
 async fn search(
     archive: &Archive<'_>,
+    archives: &[Archive<'_>],
     query: &HistoryQuery,
     key: Option<&Key>,
     progress: &Progress,
@@ -139,8 +159,14 @@ async fn search(
     let names = sequence(timeline, query.since_ms);
     progress.set_phase("searching the archive", Some(names.len() as u64));
     let span = names.first().zip(names.last()).map(|(oldest, newest)| (oldest.id, newest.id));
-    let losses = Box::pin(archive.losses(query.since_ms, u64::MAX)).await?;
+    let losses = Box::pin(archive.losses()).await?.losses;
     let mut route = Route::default();
+    for loss in losses.iter().filter(|loss| loss.after.unix_ms() >= query.since_ms) {
+        if timeline.get(loss.after).is_some_and(|point| point.previous.is_none()) {
+            let ranges = Box::pin(lost_ranges(archives, loss, key, progress)).await?;
+            route.lost_ranges.extend(ranges.map(|ranges| (loss.after, ranges)));
+        }
+    }
     let manifests = stream::iter(names).map(|name| archive.point(name, key));
     let reads = manifests.buffered(MAX_CONCURRENT_READS).map(|manifest| {
         let planned = manifest.map(|(point, cipher)| {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use ring::{DatabaseSet, HashTags, KeyHash, RingRange};
 use serde::{Deserialize, Serialize};
-use shard_api::SnapshotId;
+use shard_api::{AcceptedLoss, SnapshotId};
 use store::RecordKey;
 
 use super::names::{ArchivePath, PointName};
 use super::segment::{MAX_SEGMENT_BYTES, Segment};
 use crate::error::Defect;
-use crate::layout::BackupId;
 use crate::lineage::Lineage;
+use crate::loss::Record;
 use crate::manifest::{Encryption, Settings, unseal};
 
 /// Covers the manifests, their names, and the layout of the records in the segments.
@@ -34,12 +34,11 @@ pub(super) struct RestorePoint {
     pub(super) lost_logs: Option<LostLogs>,
 }
 
-/// The logs that did not reach from the start of a gap to its end.
+/// The logs that did not reach from the start of a gap to its end. Their shards may have
+/// kept their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostLogs {
     pub(super) shards: BTreeSet<String>,
-    /// The lineage and the ID of the point before the gap, if that is in another archive.
-    pub(super) predecessor: Option<(String, BackupId)>,
 }
 
 /// What a backup records about its cluster.
@@ -51,6 +50,9 @@ pub(super) struct Source {
     pub(super) colocated_databases: DatabaseSet,
     pub(super) during_import: bool,
     pub(super) settings: Settings,
+    /// The accepted losses. Release 0.5.0 records none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) losses: Option<Vec<AcceptedLoss>>,
 }
 
 impl Source {
@@ -109,17 +111,9 @@ impl RestorePoint {
         Ok(point)
     }
 
-    /// The shards that needed a new base to continue from `previous`, the point before a gap. If
-    /// the manifest does not name them, any base that started in the gap counts.
-    pub(super) fn restarted_shards(&self, previous: &Self) -> Vec<&str> {
-        let restarted = self.shards.iter().filter(|shard| {
-            let is_lost = match &self.lost_logs {
-                Some(lost) => lost.shards.contains(&shard.name),
-                None => shard.base.started_ms > previous.name.unix_ms(),
-            };
-            is_lost && previous.shards.iter().any(|it| it.name == shard.name)
-        });
-        restarted.map(|shard| shard.name.as_str()).collect()
+    pub(super) fn record(&self) -> Record {
+        let Source { losses, lineage, .. } = &self.source;
+        Record { id: self.name.id, losses: losses.clone(), repaired: lineage.repaired.clone() }
     }
 
     /// The files that are new in this point.

@@ -9,6 +9,7 @@ use super::timeline::Periods;
 use crate::catalog;
 use crate::error::Error;
 use crate::layout::TEMPORARY_SUFFIX;
+use crate::loss::Placed;
 use crate::policy::{DAY_MS, Retention};
 use crate::storage::Storage;
 
@@ -49,9 +50,10 @@ pub(super) async fn prune_one(
     let Some(keep_ms) = retention.oldest_kept_ms(&backups, now_ms) else { return Ok(0) };
     let hold_ms = now_ms.saturating_sub(u64::from(retention.hold_days) * DAY_MS);
     let archive = Archive::open(storage, path, 0).await?;
-    let losses = archive.losses(hold_ms, u64::MAX).await?;
+    let Placed { losses, undecided } = Box::pin(archive.losses()).await?;
     let Archive { path, mut timeline, .. } = archive;
-    timeline.held = losses.iter().flat_map(|loss| [loss.before, loss.after]).collect();
+    let held = losses.iter().map(|loss| [loss.before, loss.after]).chain(undecided);
+    timeline.held = held.filter(|[_, after]| after.unix_ms() >= hold_ms).flatten().collect();
     let (manifests, segments) = timeline.kept(keep_ms, hold_ms);
     if !is_dry_run {
         let time_of = |name: &str| Some(PointName::parse(name)?.unix_ms());

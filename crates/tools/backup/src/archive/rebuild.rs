@@ -160,7 +160,7 @@ impl Replay<'_> {
             instance: None,
             colocated_databases: Some(point.source.colocated_databases),
             restoring: false,
-            losses: None,
+            losses: point.source.losses.clone(),
             created_at_ms: point.name.unix_ms(),
             pause_us: 0,
             shards: shards.collect(),

@@ -1,26 +1,22 @@
-//! Shell. Finds the restore point that a user means.
+//! Shell. Finds the backup or restore point that a user means (ADR 78).
+
+mod flush;
+mod newest;
 
 use bulk::{Cluster, Progress};
 use ring::DatabaseSet;
 use shell::clock::{Clock as _, SystemClock};
-use tokio::time::{Duration, Instant, sleep};
 
-use super::catalog::{Archive, newest, paths, peek};
-use super::incomplete::newest_complete;
+use super::catalog::{self as points, Archive, as_backup, paths};
 use super::moment::{Moment, format_time};
 use super::names::{ArchivePath, PointName};
-use super::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS, Timeline};
+use super::timeline::Timeline;
 use crate::catalog::{self, Selector};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath};
 use crate::lineage::stored;
-use crate::manifest::Summary;
-use crate::policy::{self, Listed, State};
+use crate::policy::Listed;
 use crate::storage::Storage;
-
-/// An idle cluster gets no new point, so the wait for one ends after this time.
-const MAX_POINT_WAIT: Duration = Duration::from_secs(8);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a restore has been asked for.
 pub(crate) struct Wanted<'a> {
@@ -32,8 +28,31 @@ pub(crate) struct Wanted<'a> {
     pub(crate) own: Option<&'a str>,
     /// The selected databases of the source.
     pub(crate) databases: DatabaseSet,
-    /// Whether keys go into databases that may be in use, and the user has not named any.
-    pub(crate) merges_all: bool,
+    /// Whether the user has named no databases.
+    pub(crate) has_all_databases: bool,
+    /// Whether keys go into databases that may be in use.
+    pub(crate) is_merge: bool,
+}
+
+/// The state to restore.
+pub(crate) enum Chosen<'a> {
+    Backup(BackupPath),
+    Point(Archive<'a>, BackupId),
+}
+
+impl Chosen<'_> {
+    /// What its manifest says, without authentication. `None` if a point has none.
+    pub(crate) async fn describe(&self, storage: &Storage) -> Result<Option<Listed>, Error> {
+        match self {
+            Self::Backup(path) => {
+                Ok(catalog::read_states(storage, vec![path.clone()]).await?.pop())
+            }
+            Self::Point(archive, id) => match archive.timeline.get(*id) {
+                Some(name) => as_backup(storage, &archive.path, *name).await.map(Some),
+                None => Ok(None),
+            },
+        }
+    }
 }
 
 /// An archive, and one of its points.
@@ -41,79 +60,42 @@ type Selected<'a> = (Archive<'a>, BackupId);
 /// An archive, and its newest point.
 type Head = (ArchivePath, PointName);
 
-/// Returns `None` if an ordinary backup is meant.
 pub(crate) async fn select<'a>(
     storage: &'a Storage,
     cluster: &Cluster,
     wanted: Wanted<'_>,
     progress: &Progress,
-) -> Result<Option<Selected<'a>>, Error> {
-    let pinned = wanted.pinned.filter(|_| wanted.moment == Some(Moment::Latest));
-    if let (Selector::Id(id), _) | (_, Some(id)) = (wanted.selector, pinned) {
-        return find(storage, id).await;
-    }
+) -> Result<Chosen<'a>, Error> {
     let now_ms = SystemClock::new().unix_ms();
-    let mut heads = Vec::new();
-    let mut unfinished = None;
-    for path in paths(storage).await? {
-        match (newest(storage, &path, now_ms).await?, wanted.own) {
-            (Some(name), Some(own))
-                if as_backup(storage, &path, name).await?.is_foreign_to(own) => {}
-            (Some(name), _) => heads.push((path, name)),
-            (None, _) => unfinished = Some(path),
-        }
+    let mut search = Search { storage, cluster, wanted, heads: Vec::new(), now_ms, progress };
+    let Wanted { selector, moment, pinned, .. } = search.wanted;
+    if let Selector::Id(id) = selector {
+        let chosen = find_any(storage, id).await?.ok_or_else(|| {
+            search.refuse(format_args!("has no backup {id}; `ringkv backup list` shows the IDs"))
+        })?;
+        return Ok(search.note_losses(chosen).await);
     }
-    heads.sort_by_key(|(_, name)| name.id);
-    let search = Search { storage, cluster, own: wanted.own, heads, now_ms, progress };
-    if let Some(path) = unfinished
-        && search.heads.is_empty()
-        && search.newest_backup().await?.is_none()
+    if let (None | Some(Moment::Latest), Some(id)) = (moment, pinned)
+        && let Some(chosen) = find_any(storage, id).await?
     {
-        return Err(search.refuse(format_args!(
-            "has no complete backup, and the archive {path} has no restore points up to now: its \
-             archiver has not finished the first, files are missing, or this machine's clock is \
-             behind; to start without that cluster's data, move the directory {} out of the \
-             location",
-            path.cluster_id
-        )));
+        return Ok(chosen);
     }
-    match wanted.moment {
-        None => search.mention_newer_point().await.map(|()| None),
-        Some(Moment::Latest) => search.latest().await,
-        Some(Moment::At(unix_ms)) => search.at(unix_ms, Timeline::at).await.map(Some),
-        Some(Moment::Until(unix_ms)) => search.at(unix_ms, Timeline::until).await.map(Some),
-        Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms), Timeline::at).await.map(Some),
-        Some(Moment::BeforeFlush) => search.before_flush(&wanted).await.map(Some),
-    }
-}
-
-/// The newest point of each archive, described as a backup.
-pub(crate) async fn newest_points(storage: &Storage) -> Result<Vec<Listed>, Error> {
-    let mut points = Vec::new();
-    for path in paths(storage).await? {
-        if let Some(name) = newest(storage, &path, SystemClock::new().unix_ms()).await? {
-            points.push(as_backup(storage, &path, name).await?);
-        }
-    }
-    Ok(points)
-}
-
-async fn as_backup(
-    storage: &Storage,
-    path: &ArchivePath,
-    name: PointName,
-) -> Result<Listed, Error> {
-    let state = match peek(storage, path, name).await {
-        Ok((point, _)) => State::Complete(Summary {
-            cluster_name: point.source.cluster_name,
-            lineage: Some(point.source.lineage),
-            is_uncounted: true,
-            ..Summary::default()
-        }),
-        Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
-        Err(error) => return Err(error),
+    search.find_heads().await?;
+    let chosen = match moment {
+        None | Some(Moment::Latest) => return Box::pin(search.newest()).await,
+        Some(Moment::At(unix_ms)) => search.at(unix_ms, Timeline::at).await?,
+        Some(Moment::Until(unix_ms)) => search.at(unix_ms, Timeline::until).await?,
+        Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms), Timeline::at).await?,
+        Some(Moment::BeforeFlush) => Box::pin(search.before_flush()).await?,
     };
-    Ok(Listed { path: BackupPath { id: name.id, cluster_id: path.cluster_id.clone() }, state })
+    Ok(search.note_losses(chosen).await)
+}
+
+async fn find_any(storage: &Storage, id: BackupId) -> Result<Option<Chosen<'_>>, Error> {
+    match catalog::find(storage, id).await? {
+        Some(path) => Ok(Some(Chosen::Backup(path))),
+        None => Ok(find(storage, id).await?.map(|(archive, id)| Chosen::Point(archive, id))),
+    }
 }
 
 /// Finds the archive with this point, unless the ID is that of an ordinary backup.
@@ -130,23 +112,10 @@ pub(super) async fn find(storage: &Storage, id: BackupId) -> Result<Option<Selec
     Ok(None)
 }
 
-/// Fails if the newest point is older than even that of an idle cluster would be. The archive's
-/// last flush is then not known to be the cluster's.
-fn check_is_current(newest_ms: u64, now_ms: u64) -> Result<(), String> {
-    if now_ms.saturating_sub(newest_ms) <= IDLE_INTERVAL_MS + MAX_DISTANCE_MS {
-        return Ok(());
-    }
-    Err(format!(
-        "has no restore point after {}, so it may lack the last flush; start the archiver, or \
-         pass --at with a time from `ringkv backup list`",
-        format_time(newest_ms)
-    ))
-}
-
 struct Search<'a, 'b> {
     storage: &'a Storage,
     cluster: &'b Cluster,
-    own: Option<&'b str>,
+    wanted: Wanted<'b>,
     /// Oldest first.
     heads: Vec<Head>,
     now_ms: u64,
@@ -170,63 +139,40 @@ impl<'a> Search<'a, '_> {
         Archive::open(self.storage, path.clone(), 0).await
     }
 
-    async fn newest_backup(&self) -> Result<Option<BackupId>, Error> {
-        let backups = catalog::list_of(self.storage, self.own).await?;
-        Ok(backups.iter().rfind(|it| it.state != State::Unfinished).map(|it| it.path.id))
-    }
-
-    async fn mention_newer_point(&self) -> Result<(), Error> {
-        let Some((_, point)) = self.heads.last() else { return Ok(()) };
-        let time = format_time(point.unix_ms());
-        let hint = format!("restore points up to {time}; for the newest, pass --at latest");
-        match self.newest_backup().await? {
-            None => return Err(self.refuse(format_args!("has no backup, but {hint}"))),
-            Some(backup) if backup < point.id => self.progress.warn(format!("there are {hint}")),
-            Some(_) => {}
+    async fn find_heads(&mut self) -> Result<(), Error> {
+        let mut unfinished = None;
+        for path in paths(self.storage).await? {
+            match (points::newest(self.storage, &path, self.now_ms).await?, self.wanted.own) {
+                (Some(name), Some(own))
+                    if as_backup(self.storage, &path, name).await?.is_foreign_to(own) => {}
+                (Some(name), _) => self.heads.push((path, name)),
+                (None, _) => unfinished = Some(path),
+            }
+        }
+        self.heads.sort_by_key(|(_, name)| name.id);
+        if let Some(path) = unfinished
+            && self.heads.is_empty()
+            && self.history(false).await?.is_empty()
+        {
+            return Err(self.refuse(format_args!(
+                "has no complete backup, and the archive {path} has no restore points up to now: \
+                 its archiver has not finished the first, files are missing, or this machine's \
+                 clock is behind; to start without that cluster's data, move the directory {} out \
+                 of the location",
+                path.cluster_id
+            )));
         }
         Ok(())
     }
 
-    async fn latest(&self) -> Result<Option<Selected<'a>>, Error> {
-        let backup = self.newest_backup().await?;
-        if self.heads.last().map(|(_, point)| point.id) <= backup {
-            return Ok(None);
+    /// Tells what a state that the user has named lacks. Its restore needs no other manifests.
+    async fn note_losses(&self, chosen: Chosen<'a>) -> Chosen<'a> {
+        if let Ok(Some(state)) = chosen.describe(self.storage).await
+            && let Ok(Some(problem)) = Box::pin(self.missing_shards(&state)).await
+        {
+            self.progress.warn(format!("the chosen state, {}, {problem}", state.path.id));
         }
-        let (path, point) = self.newest_head().await?;
-        let archive = self.open(path).await?;
-        let id = newest_complete(&archive, *point).await?;
-        if id != point.id {
-            self.progress.warn(format!(
-                "files of the newest point, {}, are missing, so the writes after {} are not \
-                 restored; if the location is a replica, those files may still arrive",
-                point.id,
-                format_time(backup.map_or(id, |backup| backup.max(id)).unix_ms())
-            ));
-        }
-        Ok((Some(id) > backup).then_some((archive, id)))
-    }
-
-    /// The archive with the newest point, if that passes the checks of lineage for a latest backup.
-    async fn newest_head(&self) -> Result<&Head, Error> {
-        let head = self.heads.last().ok_or_else(|| self.no_points())?;
-        let mut history = catalog::list_of(self.storage, self.own).await?;
-        history.retain(|backup| backup.path.id < head.1.id);
-        for (path, name) in &self.heads {
-            history.push(as_backup(self.storage, path, *name).await?);
-        }
-        history.sort_by_key(|backup| backup.path.id);
-        let refusal = match policy::latest(&history, self.now_ms) {
-            Ok(latest) => {
-                latest.warnings.into_iter().for_each(|warning| self.progress.warn(warning));
-                return Ok(head);
-            }
-            Err(doubt) => self.refuse(doubt),
-        };
-        // A loss may be the reason for a break in the lineage.
-        if let Ok(archive) = self.open(&head.0).await {
-            Box::pin(archive.warn_of_losses(head.1.id, self.progress)).await;
-        }
-        Err(refusal)
+        chosen
     }
 
     /// The archive of the cluster that is being restored into, if it has one.
@@ -239,7 +185,7 @@ impl<'a> Search<'a, '_> {
         &self,
         unix_ms: u64,
         point_for: fn(&Timeline, u64) -> Option<BackupId>,
-    ) -> Result<Selected<'a>, Error> {
+    ) -> Result<Chosen<'a>, Error> {
         let own = self.own_head().await?.map(|(path, _)| path);
         let mut found = Vec::new();
         let mut advice = Vec::new();
@@ -257,9 +203,9 @@ impl<'a> Search<'a, '_> {
         }
         let time = format_time(unix_ms);
         if found.len() > 1 {
-            let choices = found.iter().map(|(archive, id)| format!("{id} ({})", archive.path));
+            let choices = found.iter().map(|(archive, id)| format!("--id {id} ({})", archive.path));
             return Err(self.refuse(format_args!(
-                "has archives of several clusters for {time}; choose one with --id: {}",
+                "has archives of several clusters for {time}; choose one: {}",
                 Vec::from_iter(choices).join(", ")
             )));
         }
@@ -274,90 +220,10 @@ impl<'a> Search<'a, '_> {
         })
     }
 
-    fn warn_of_gap(&self, (archive, id): Selected<'a>) -> Selected<'a> {
+    fn warn_of_gap(&self, (archive, id): Selected<'a>) -> Chosen<'a> {
         if let Some(gap) = archive.timeline.gap_after(id) {
             self.progress.warn(format!("{gap}; this restores the state at its start"));
         }
-        (archive, id)
-    }
-
-    /// Gives a running archiver time to store a flush that has just happened, because an earlier
-    /// one would otherwise be taken for the last. Returns the newest point.
-    async fn await_point(
-        &self,
-        path: &ArchivePath,
-        mut point: PointName,
-    ) -> Result<PointName, Error> {
-        self.progress.set_phase("waiting for the next restore point", None);
-        let now_ms = self.cluster.now_ms().await?;
-        check_is_current(point.unix_ms(), now_ms).map_err(|problem| self.refuse(problem))?;
-        let deadline = Instant::now() + MAX_POINT_WAIT;
-        while point.unix_ms() < now_ms && Instant::now() < deadline {
-            sleep(POLL_INTERVAL).await;
-            point = newest(self.storage, path, now_ms).await?.unwrap_or(point);
-        }
-        if point.unix_ms() < now_ms {
-            self.progress.warn(format!(
-                "the archive ends at {}, so it lacks any later flush; if there was one, check the \
-                 archiver, or pass that time with --at",
-                format_time(point.unix_ms())
-            ));
-        }
-        Ok(point)
-    }
-
-    async fn before_flush(&self, wanted: &Wanted<'_>) -> Result<Selected<'a>, Error> {
-        let databases = wanted.databases;
-        let (path, newest) = match self.own_head().await? {
-            Some((path, point)) => (path.clone(), self.await_point(path, *point).await?),
-            None => self.newest_head().await?.clone(),
-        };
-        let archive = self.open(&path).await?;
-        let mut flushes = archive.timeline.flushes().into_iter();
-        let flush = flushes.rfind(|it| !(it.databases & databases).is_empty());
-        let flush = flush.ok_or_else(|| {
-            self.refuse(format_args!(
-                "has no flush of the selected databases up to {}; if there was one since, repeat \
-                 this in a few seconds, or pass that time with --at",
-                format_time(newest.unix_ms())
-            ))
-        })?;
-        if wanted.merges_all && flush.databases != databases {
-            return Err(Error::Usage(format!(
-                "the last flush emptied only database {}, but this would bring back old keys in \
-                 all databases; select the ones to restore with --db",
-                flush.databases
-            )));
-        }
-        self.progress.warn(format!(
-            "undoing the flush of database {} between {} and {}; the writes in that period are \
-             not restored",
-            flush.databases,
-            format_time(flush.before.unix_ms()),
-            format_time(flush.after.unix_ms()),
-        ));
-        let earlier = archive.timeline.get(flush.before).map(|it| it.flushed).unwrap_or_default();
-        if !(earlier & flush.databases & databases).is_empty() {
-            self.progress.warn(
-                "this point directly follows an earlier flush, or the start of the same one; to \
-                 undo that, pass --at with its time from `ringkv backup list`",
-            );
-        }
-        if archive.timeline.intervals().last().is_some_and(|it| it.first > flush.after) {
-            self.progress.warn("the archive has a later gap, which may hide another flush");
-        }
-        Ok(self.warn_of_gap((archive, flush.before)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stalled_archive_cannot_tell_which_flush_was_the_last() {
-        assert_eq!(check_is_current(10_000, 0), Ok(()));
-        assert_eq!(check_is_current(10_000, 100_000), Ok(()));
-        assert!(check_is_current(10_000, 100_001).unwrap_err().contains("--at"));
+        Chosen::Point(archive, id)
     }
 }

@@ -21,8 +21,9 @@ use super::incomplete::newest_complete;
 use super::names::PointName;
 use super::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, Source};
 use super::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
-use super::{Interval, Loss, list, prune, verify};
+use super::{Interval, list, prune, verify};
 use crate::crypto::{Cipher, Hex256, NONCE_BYTES};
+use crate::loss::tests::lost;
 use crate::manifest::{Settings, seal};
 use crate::policy::DAY_MS;
 use crate::{
@@ -37,7 +38,7 @@ pub(super) fn source() -> Source {
     Source {
         cluster_id: "c".repeat(32),
         cluster_name: None,
-        lineage: Lineage { id: "1".repeat(16), parent: None, restored: None },
+        lineage: Lineage { id: "1".repeat(16), parent: None, restored: None, repaired: Vec::new() },
         colocated_databases: DatabaseSet::EMPTY,
         during_import: false,
         settings: Settings {
@@ -46,6 +47,7 @@ pub(super) fn source() -> Source {
             json_documents: false,
             others: Default::default(),
         },
+        losses: None,
     }
 }
 
@@ -262,71 +264,70 @@ async fn pruning_deletes_old_points_and_leftovers_but_no_foreign_file() {
     }
 }
 
-#[tokio::test]
-async fn the_point_before_a_loss_is_listed_held_and_named_by_later_restores() {
-    let (_dir, storage, points) = six_days().await;
-    let path = source().archive();
-    let mut after = points[5].clone();
-    after.name = PointName { follows_gap: true, ..name(8 * DAY_MS, 6 * DAY_MS, 7 * DAY_MS) };
-    after.shards[0].base.started_ms = 7 * DAY_MS;
-    let mut last = after.clone();
-    last.name = name(9 * DAY_MS, 8 * DAY_MS, 7 * DAY_MS);
-    for point in [&after, &last] {
-        storage.put(&path.point(&point.name), seal(point, None).unwrap().into()).await.unwrap();
+async fn store(storage: &Storage, points: &[&RestorePoint]) {
+    for point in points {
+        let path = point.source.archive().point(&point.name);
+        storage.put(&path, seal(point, None).unwrap().into()).await.unwrap();
     }
-    let before = points[5].name.id;
-    let archive = super::catalog::Archive::open(&storage, path, 0).await.unwrap();
-    let progress = Progress::new();
-    archive.warn_of_losses(before, &progress).await;
-    assert!(progress.reading().warnings.is_empty());
-    archive.warn_of_losses(last.name.id, &progress).await;
-    assert!(progress.reading().warnings[0].ends_with(&format!("--id {before}")));
+}
 
-    for (hold_days, expected) in [(14, vec![before]), (0, Vec::new())] {
-        let retention = Retention { keep_last: None, keep_days: Some(1), hold_days };
-        prune(&storage, None, retention, 10 * DAY_MS, false).await.unwrap();
-        let losses = list(&storage).await.unwrap().remove(0).losses;
-        assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.before)), expected);
+/// The points on both sides of each loss that `list` shows.
+async fn listed_losses(storage: &Storage) -> Vec<[BackupId; 2]> {
+    let losses = list(storage).await.unwrap().into_iter().flat_map(|archive| archive.losses);
+    losses.map(|loss| [loss.before, loss.after]).collect()
+}
+
+#[tokio::test]
+async fn a_lost_log_of_release_0_5_0_is_held_unless_a_record_rules_out_a_loss() {
+    for (record, is_listed, is_held) in [
+        (None, false, true),
+        (Some(vec![]), false, false),
+        (Some(vec![lost("kv-0", 1)]), true, true),
+    ] {
+        let (_dir, storage, points) = six_days().await;
+        let before = points[5].name.id;
+        let mut after = points[5].clone();
+        after.name = PointName { follows_gap: true, ..name(8 * DAY_MS, 6 * DAY_MS, 7 * DAY_MS) };
+        after.shards[0].base.started_ms = 7 * DAY_MS;
+        let mut last = after.clone();
+        last.name = name(9 * DAY_MS, 8 * DAY_MS, 7 * DAY_MS);
+        last.source.losses = record;
+        after.lost_logs = Some(LostLogs { shards: BTreeSet::from(["kv-0".to_owned()]) });
+        store(&storage, &[&after, &last]).await;
+        let expected = Vec::from_iter(is_listed.then_some([before, after.name.id]));
+        assert_eq!(listed_losses(&storage).await, expected);
+
+        for (hold_days, is_kept) in [(14, is_held), (0, false)] {
+            let retention = Retention { keep_last: None, keep_days: Some(1), hold_days };
+            prune(&storage, None, retention, 10 * DAY_MS, false).await.unwrap();
+            let archive = Archive::open(&storage, source().archive(), 0).await.unwrap();
+            assert_eq!(archive.timeline.is_restorable(before), is_kept);
+        }
     }
 }
 
 #[tokio::test]
 async fn a_loss_that_ends_a_lineage_is_listed_and_held_in_the_next_one() {
-    let (_dir, storage, points) = six_days().await;
-    let before = points[5].name.id;
+    let (_dir, storage, mut points) = six_days().await;
+    points[5].source.losses = Some(Vec::new());
     let mut first = points[5].clone();
     first.source.lineage.id = "2".repeat(16);
-    first.name = PointName { follows_gap: true, ..name(8 * DAY_MS, 0, 7 * DAY_MS) };
+    first.source.losses = Some(vec![lost("kv-7", 1)]);
+    first.name = name(8 * DAY_MS, 0, 7 * DAY_MS);
     first.shards[0].base.started_ms = 7 * DAY_MS;
     let mut last = first.clone();
     last.name = name(10 * DAY_MS, 8 * DAY_MS, 9 * DAY_MS);
     last.shards[0].base.started_ms = 9 * DAY_MS;
-    let predecessor = Some((source().lineage.id, before));
-    first.lost_logs = Some(LostLogs { shards: BTreeSet::from(["kv-0".to_owned()]), predecessor });
-    let path = first.source.archive();
-    for point in [&first, &last] {
-        storage.put(&path.point(&point.name), seal(point, None).unwrap().into()).await.unwrap();
-    }
+    store(&storage, &[&points[5], &first, &last]).await;
     let retention = Retention { keep_days: Some(1), ..Retention::default() };
     prune(&storage, None, retention, 12 * DAY_MS, false).await.unwrap();
-    let losses = list(&storage).await.unwrap().into_iter().flat_map(|archive| archive.losses);
-    let expected = Loss { shard: "kv-0".to_owned(), before, after: first.name.id };
-    assert_eq!(Vec::from_iter(losses), [expected]);
+    assert_eq!(listed_losses(&storage).await, [[points[5].name.id, first.name.id]]);
 }
 
 #[test]
-fn a_point_of_release_0_5_0_names_its_lost_logs() {
-    let fixture: &[u8] = include_bytes!("../../fixtures/point-with-lost-logs.json");
+fn a_point_of_release_0_5_0_names_its_lost_logs_but_no_loss() {
+    let fixture = include_bytes!("../../fixtures/point-with-lost-logs.json");
     let point = RestorePoint::decode(fixture).unwrap();
-    assert_eq!(seal(&point, None).unwrap(), fixture);
-    assert!(point.name.follows_gap);
-    let before: BackupId = "20270102T003943.431Z-c0fcb09b".parse().unwrap();
-    let predecessor = Some(("3e37e2e7c0fcb09b".to_owned(), before));
-    let expected = LostLogs { shards: BTreeSet::from(["kv-1".to_owned()]), predecessor };
-    assert_eq!(point.lost_logs, Some(expected));
-
-    // Both bases started in the gap, so only the field tells which shard has lost its log.
-    let mut previous = point.clone();
-    previous.name.id = before;
-    assert_eq!(point.restarted_shards(&previous), ["kv-1"]);
+    assert!(point.name.follows_gap && point.source.losses.is_none());
+    assert_eq!(point.lost_logs, Some(LostLogs { shards: BTreeSet::from(["kv-1".to_owned()]) }));
 }

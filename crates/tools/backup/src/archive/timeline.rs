@@ -55,17 +55,6 @@ impl Flush {
     }
 }
 
-/// A gap in which a shard has lost its log. Manifests do not tell whether it has kept its data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
-    /// The name of the shard.
-    pub shard: String,
-    /// The last point before it, which is in another archive if the loss has ended a lineage.
-    pub before: BackupId,
-    /// The first point after it.
-    pub after: BackupId,
-}
-
 /// The points of one archive. Those of two archivers may alternate.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {

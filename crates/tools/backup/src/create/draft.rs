@@ -26,6 +26,7 @@ use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
 use crate::lineage::Lineage;
+use crate::loss;
 use crate::manifest::{
     BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard, format_of,
 };
@@ -100,6 +101,7 @@ impl<'a> Draft<'a> {
             database_keys: Vec::new(),
             cohorts: None,
             settings: None,
+            losses: loss::listed(snapshot),
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
             shards: shards.collect(),
         };

@@ -7,7 +7,7 @@ use resp::Command;
 use router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shard_api::{ClusterSnapshot, LastBackup};
+use shard_api::{AcceptedLoss, ClusterSnapshot, LastBackup};
 
 use super::{Lineage, Owner, Record, Restoration};
 use crate::error::Error;
@@ -46,7 +46,32 @@ pub(crate) async fn establish(
             Err(error) => return Err(error),
         }
     }
-    Ok(record.into_lineage(get(cluster, &restoration_key()).await?))
+    let lineage = record.into_lineage(get(cluster, &restoration_key()).await?);
+    Ok(Lineage { repaired: repaired(cluster, snapshot).await?, ..lineage })
+}
+
+/// The losses whose keys had been restored at the instant of `snapshot`.
+async fn repaired(
+    cluster: &Cluster,
+    snapshot: &ClusterSnapshot,
+) -> Result<Vec<AcceptedLoss>, Error> {
+    let Some(losses @ [_, ..]) = snapshot.losses.as_deref() else { return Ok(Vec::new()) };
+    let reads = losses.iter().map(|loss| Command::new(&["GET", repair_key(loss).as_str()]));
+    let replies = cluster.pipeline(MARKER_DATABASE, &Vec::from_iter(reads)).await?;
+    let repaired = losses.iter().zip(replies).filter_map(|(loss, reply)| {
+        let at_ms: u64 = serde_json::from_slice(reply.as_bytes()?).ok()?;
+        (at_ms <= snapshot.created_at_ms).then(|| loss.clone())
+    });
+    Ok(repaired.collect())
+}
+
+/// Records that the cluster has had the keys of a loss again since this Unix time.
+pub(crate) async fn record_repair(
+    cluster: &Cluster,
+    loss: &AcceptedLoss,
+    at_ms: u64,
+) -> Result<(), Error> {
+    set(cluster, &repair_key(loss), &at_ms, Some("NX")).await
 }
 
 /// Records that the cluster now has the keys of `backup`.
@@ -94,6 +119,11 @@ fn archiving_key() -> String {
 
 fn record_key() -> String {
     format!("{LINEAGE_PREFIX}record")
+}
+
+/// Each loss has a key of its own, so that concurrent restores overwrite nothing.
+fn repair_key(loss: &AcceptedLoss) -> String {
+    format!("{LINEAGE_PREFIX}repaired:{}:{}", loss.shard, loss.incarnation)
 }
 
 fn restoration_key() -> String {

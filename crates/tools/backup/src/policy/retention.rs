@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Complete, DAY_MS, DEFAULT_HOLD_DAYS, Listed, State, losses};
+use super::{Complete, DAY_MS, DEFAULT_HOLD_DAYS, Listed, State, declines};
+use crate::loss;
 
 /// A younger backup without a manifest may still be running.
 const MAX_UNFINISHED_AGE_MS: u64 = 7 * DAY_MS;
@@ -14,8 +15,8 @@ pub struct Retention {
     pub keep_last: Option<u32>,
     /// Keeps the backups that are younger than this many days.
     pub keep_days: Option<u32>,
-    /// Keeps the backups on both sides of a sharp drop for this many days after it. The
-    /// later one is the evidence of the drop, even once clients have written new keys.
+    /// Keeps the backups on both sides of a sharp drop or a loss for this many days after it.
+    /// The later one is the evidence of the drop, even once clients have written new keys.
     pub hold_days: u32,
 }
 
@@ -66,7 +67,19 @@ impl Retention {
                     encrypted.path.id, self.hold_days
                 ));
             }
-            let mut held = losses(history);
+            for loss in loss::among(history.iter().map(|backup| backup.record())) {
+                let age_ms = now_ms.saturating_sub(loss.after.unix_ms());
+                if age_ms < u64::from(self.hold_days) * DAY_MS {
+                    expired.retain(|path| path.id != loss.before && path.id != loss.after);
+                    warnings.push(format!(
+                        "shard {} was lost after backup {}, which is kept for at least {} days",
+                        loss.accepted.shard.escape_debug(),
+                        loss.before,
+                        self.hold_days
+                    ));
+                }
+            }
+            let mut held = declines(history);
             held.retain(|loss| loss.after.is_younger_than(self.hold_days, now_ms));
             for loss in &held {
                 expired.remove(loss.before.path);

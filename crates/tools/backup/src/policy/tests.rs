@@ -2,9 +2,12 @@
 
 mod histories;
 
+use ring::DatabaseSet;
+
 use super::*;
 use crate::layout::BackupId;
-use crate::lineage::{Owner, Record};
+use crate::lineage::{Lineage, Owner, Record, Restoration};
+use crate::loss::tests::lost;
 
 fn backup(day: u64, cluster: &str, state: State) -> Listed {
     let id = BackupId::new(day * DAY_MS, 0).unwrap();
@@ -235,4 +238,69 @@ fn keep_last_prunes_no_point_until_there_are_that_many_backups() {
         let oldest_ms = retention.oldest_kept_ms(&backups, 30 * DAY_MS);
         assert_eq!(oldest_ms.map(|ms| ms / DAY_MS), oldest_day, "{retention:?}");
     }
+}
+
+#[test]
+fn the_backups_around_an_accepted_loss_are_held_however_small_it_is() {
+    let backups = [1, 2, 3, 4].map(|day| {
+        let losses = Some(Vec::from_iter((day > 2).then(|| lost("kv-9", 1))));
+        backup(day, "a", State::Complete(Summary { keys: 9, losses, ..Summary::default() }))
+    });
+    let retention = Retention { keep_last: Some(1), keep_days: None, hold_days: 10 };
+    let kept = |now_ms| Vec::from_iter(retention.apply(&backups, now_ms).kept.iter().map(day));
+    assert_eq!(kept(13 * DAY_MS - 1), [2, 3, 4]);
+    assert_eq!(kept(13 * DAY_MS), [4]);
+}
+
+#[test]
+fn only_a_restore_that_watches_an_emptied_database_is_refused() {
+    let state = |keys, is_uncounted| {
+        let database_keys = vec![900, keys];
+        State::Complete(Summary {
+            keys: 900 + keys,
+            database_keys,
+            is_uncounted,
+            ..Summary::default()
+        })
+    };
+    let states = [(1, 50, false), (2, 0, false), (3, 0, true), (4, 50, false)]
+        .map(|(day, keys, is_point)| backup(day, "a", state(keys, is_point)));
+    let is_refused = |n_states: usize, database: Option<u8>| {
+        let watched = database.map(|it| DatabaseSet::from_iter([it]));
+        newest(&states[..n_states], 4 * DAY_MS, watched).is_err()
+    };
+    assert_eq!([2, 3, 4].map(|n_states| is_refused(n_states, Some(1))), [true, true, false]);
+    assert!(!is_refused(2, Some(0)) && !is_refused(2, None));
+}
+
+#[test]
+fn a_recent_restore_of_older_data_is_a_detour() {
+    for (source_day, newest_day, is_detour) in
+        [(1, 5, true), (2, 5, false), (3, 5, false), (1, 18, false)]
+    {
+        let source = BackupId::new(source_day * DAY_MS, 0).unwrap();
+        let restored = Some(Restoration { backup: source, at_ms: 4 * DAY_MS });
+        let lineage = Lineage { id: "b".to_owned(), parent: None, restored, repaired: Vec::new() };
+        let heir = Summary { keys: 5, lineage: Some(lineage), ..Summary::default() };
+        let states =
+            [backup(2, "a", complete(None, 5)), backup(newest_day, "a", State::Complete(heir))];
+        assert_eq!(newest(&states, 30 * DAY_MS, None).unwrap().1.is_some(), is_detour);
+    }
+}
+
+#[test]
+fn a_cluster_is_found_by_its_name_or_else_by_its_id() {
+    let unreadable = || State::Unreadable(Defect::NewerFormat(9));
+    let mut states = vec![
+        backup(1, "a", complete(Some("n/x"), 1)),
+        backup(2, "b", complete(Some("n/y"), 1)),
+        backup(3, "b", unreadable()),
+        backup(4, "a", State::Unfinished),
+    ];
+    let found = |states: &[Listed], id, name| newest_of(states, id, name).map(day);
+    assert_eq!(found(&states, "new", Some("n/x")), Some(1));
+    assert_eq!(found(&states, "a", Some("n/z")), None);
+    assert_eq!([found(&states, "b", None), found(&states, "new", None)], [Some(3), None]);
+    states.push(backup(5, "c", unreadable()));
+    assert_eq!(found(&states, "new", Some("n/z")), Some(5));
 }

@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 
 use bulk::{Cluster, DatabaseMap, Progress};
 use resp::redis::DATABASES;
+use shard_api::{AcceptedLoss, ClusterSnapshot};
+use shell::clock::{Clock as _, SystemClock};
 
 use super::target::{Source, Step, Target};
 use super::{MAX_PAUSE, MAX_PAUSE_IN_USE, Restored, check, load, observe, observe_unless_merging};
-use crate::archive::{self, Moment, Scratch, Selection, Wanted};
+use crate::archive::{self, Chosen, Moment, Scratch, Selection, Wanted};
 use crate::catalog::{self, Selector};
 use crate::crypto::Key;
-use crate::error::Error;
-use crate::layout::{BackupId, BackupPath};
+use crate::error::{Error, StorageProblem};
+use crate::lineage::stored;
+use crate::location::Location;
+use crate::policy::{self, Listed, State};
 use crate::storage::Storage;
 
 /// What to restore. With `only`, `shard` or `overwrite`, the target databases may be in use.
@@ -61,7 +65,7 @@ pub async fn restore(
     let pinned = target.as_ref().and_then(Target::pinned);
     let is_selected = |database: &u8| options.databases.target((*database).into()).is_some();
     let own = match options.selector {
-        Selector::Latest => Box::pin(own_name(cluster, storage)).await?,
+        Selector::Unspecified | Selector::Latest => Box::pin(own_name(cluster, storage)).await?,
         Selector::Id(_) => None,
     };
     let own = own.as_deref();
@@ -78,15 +82,40 @@ pub async fn restore(
         moment: options.moment,
         pinned,
         databases: (0..DATABASES).filter(is_selected).collect(),
-        merges_all: options.is_merge() && options.databases.is_all(),
+        has_all_databases: options.databases.is_all(),
+        is_merge: options.is_merge(),
     };
     let selection = Selection::new(wanted.databases, &options.only, options.replace_libraries);
-    let Some((archive, id)) = Box::pin(archive::select(storage, cluster, wanted, progress)).await?
-    else {
-        let path = select(storage, options.selector, pinned, own, progress).await?;
-        return load(cluster, storage, &path, false, target, options, progress).await;
+    let chosen = Box::pin(archive::select(storage, cluster, wanted, progress)).await?;
+    let state = chosen.describe(storage).await?;
+    let restored = Box::pin(run(cluster, storage, chosen, target, &selection, options, progress));
+    let restored = restored.await?;
+    if let Some(state) = state.filter(|_| !restored.already_finished)
+        && let Err(error) = Box::pin(record_repairs(cluster, &state, options)).await
+    {
+        progress.warn(format!(
+            "the keys are restored, but if they were those of a lost shard, later backups do not \
+             say so, and must be restored with --id: {error}"
+        ));
+    }
+    Ok(restored)
+}
+
+async fn run(
+    cluster: &Cluster,
+    storage: &Storage,
+    chosen: Chosen<'_>,
+    target: Option<Target>,
+    selection: &Selection,
+    options: &RestoreOptions,
+    progress: &Progress,
+) -> Result<Restored, Error> {
+    let (archive, id) = match chosen {
+        Chosen::Backup(path) => {
+            return load(cluster, storage, &path, false, target, options, progress).await;
+        }
+        Chosen::Point(archive, id) => (archive, id),
     };
-    Box::pin(archive.warn_of_losses(id, progress)).await;
     // A refusal must not wait for the replay, during which the cluster may also change.
     let source = Source { id, databases: &options.databases };
     let step = target.map(|it| it.step(source)).transpose().map_err(Error::Target)?;
@@ -98,7 +127,7 @@ pub async fn restore(
         Box::pin(check::colocation(cluster, sources, options, max_pause, &Progress::new())).await?;
     }
     let shard = options.shard.as_deref();
-    let rebuild = archive::rebuild(archive, id, key, &selection, shard, &options.scratch, progress);
+    let rebuild = archive::rebuild(archive, id, key, selection, shard, &options.scratch, progress);
     let rebuilt = Box::pin(rebuild).await?;
     let target = observe_unless_merging(cluster, options).await?;
     let omits_keys = rebuilt.omits_keys;
@@ -106,20 +135,56 @@ pub async fn restore(
     Ok(Restored { is_point: true, ..run.await? })
 }
 
+/// Records which of the cluster's losses the restore of `state` has made up for.
+async fn record_repairs(
+    cluster: &Cluster,
+    state: &Listed,
+    options: &RestoreOptions,
+) -> Result<(), Error> {
+    let has_all_keys = options.only.is_empty() || options.only.iter().any(|it| it == b"*");
+    let is_whole = has_all_keys && options.databases.is_all();
+    let Some(record) = state.complete().filter(|_| is_whole).map(|it| it.record()) else {
+        return Ok(());
+    };
+    let now = identify(cluster).await?;
+    let is_repaired = |loss: &&AcceptedLoss| {
+        let has_keys = !record.losses.iter().flatten().any(|it| it == *loss);
+        let is_selected = options.shard.as_ref().is_none_or(|shard| *shard == loss.shard);
+        // The records of earlier repairs may have been lost with this shard.
+        let is_merged = has_keys && is_selected || record.repaired.contains(loss);
+        !options.is_merge() || now.cluster_id == state.path.cluster_id && is_merged
+    };
+    for loss in now.losses.iter().flatten().filter(is_repaired) {
+        stored::record_repair(cluster, loss, now.created_at_ms).await?;
+    }
+    Ok(())
+}
+
+/// The identity and the losses of a cluster, which may be in use or restoring.
+async fn identify(cluster: &Cluster) -> Result<ClusterSnapshot, Error> {
+    let snapshot = cluster.snapshot_for_restore(MAX_PAUSE_IN_USE).await?;
+    let info = snapshot.info().clone();
+    snapshot.close().await;
+    Ok(info)
+}
+
+/// All backups, and the newest point of each archive as of a Unix time.
+async fn states(storage: &Storage, now_ms: u64) -> Result<Vec<Listed>, Error> {
+    Ok([catalog::list(storage).await?, archive::newest_points(storage, now_ms).await?].concat())
+}
+
 /// The name of the cluster, if the location has both its data and that of others, such as a copy in
 /// another namespace.
 async fn own_name(cluster: &Cluster, storage: &Storage) -> Result<Option<String>, Error> {
-    let all = [catalog::list(storage).await?, archive::newest_points(storage).await?].concat();
+    let all = states(storage, SystemClock::new().unix_ms()).await?;
     let names = BTreeSet::from_iter(all.iter().filter_map(|it| Some(&it.summary()?.cluster_name)));
     if names.len() < 2 {
         return Ok(None);
     }
     // Without the name, an ambiguous selection is refused, and any other needs no snapshot.
-    let Ok(snapshot) = cluster.snapshot_for_restore(MAX_PAUSE_IN_USE).await else {
+    let Ok(ClusterSnapshot { cluster_name: name, .. }) = identify(cluster).await else {
         return Ok(None);
     };
-    let name = snapshot.info().cluster_name.clone();
-    snapshot.close().await;
     Ok(names.contains(&name).then_some(name).flatten())
 }
 
@@ -136,17 +201,30 @@ pub async fn has_nothing_to_restore(cluster: &Cluster, storage: &Storage) -> Res
     Ok(true)
 }
 
-async fn select(
-    storage: &Storage,
-    selector: Selector,
-    pinned: Option<BackupId>,
-    own: Option<&str>,
-    progress: &Progress,
-) -> Result<BackupPath, Error> {
-    if let (Selector::Latest, Some(id)) = (selector, pinned)
-        && let Some(path) = catalog::find(storage, id).await?
+/// Checks that the location has no backup or restore point with the cluster's name or, if it has
+/// none, with its ID. This writes nothing, and works while the cluster is restoring.
+///
+/// # Errors
+/// There is one, the location could not be listed, or the cluster is unavailable.
+pub async fn require_no_backup(cluster: &Cluster, storage: &Storage) -> Result<(), Error> {
+    if let (Err(Error::Storage { problem: StorageProblem::NotFound, .. }), Location::Directory(_)) =
+        (storage.directories("").await, storage.location())
     {
-        return Ok(path);
+        return Ok(());
     }
-    catalog::select(storage, selector, own, progress).await
+    let states = states(storage, u64::MAX).await?;
+    if states.iter().all(|it| it.state == State::Unfinished) {
+        return Ok(());
+    }
+    let ClusterSnapshot { cluster_id, cluster_name, .. } = identify(cluster).await?;
+    let Some(newest) = policy::newest_of(&states, &cluster_id, cluster_name.as_deref()) else {
+        return Ok(());
+    };
+    Err(Error::Selection(format!(
+        "{} already has backups or restore points of the cluster {}, of which the newest is {}; \
+         restore from this location, or, to do without that data, back up to another one",
+        storage.location(),
+        cluster_name.unwrap_or(cluster_id).escape_debug(),
+        newest.path.id
+    )))
 }

@@ -62,7 +62,10 @@ impl Record {
 /// A checksum of the source and the ranges, which are too large to record for each cut.
 fn layout_of(cut: &Cut) -> Option<Hex256> {
     let ranges = Vec::from_iter(cut.shards.iter().map(|(name, shard)| (name, &*shard.ranges)));
-    Some(Hex256::sha256(&serde_json::to_vec(&(&cut.source, ranges)).ok()?))
+    // An archiver of release 0.5.0 has recorded its cuts without a list of losses.
+    let mut source = cut.source.clone();
+    source.losses.take_if(|losses| losses.is_empty());
+    Some(Hex256::sha256(&serde_json::to_vec(&(source, ranges)).ok()?))
 }
 
 /// Shards allow one cut a second. Keys with this prefix survive FLUSHALL, and are not archived.
@@ -135,7 +138,8 @@ mod tests {
         let record: Record = serde_json::from_slice(fixture.as_bytes()).unwrap();
         assert_eq!(serde_json::to_string(&record).unwrap(), fixture);
         assert_eq!(key_of(record.unix_ms / 1_000), "ringkv:lineage:cut:1798850383");
-        let later = cut_of(1_798_850_400, &["a", "b"]);
+        let mut later = cut_of(1_798_850_400, &["a", "b"]);
+        later.source.losses = Some(Vec::new());
         assert_eq!(Some(record.layout), layout_of(&later));
         let cut = record.into_cut(&later, 1).unwrap();
         assert_eq!(cut.id.to_string(), "20270102T003943.431Z-00000001");

@@ -13,6 +13,7 @@ use crate::archive::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, So
 use crate::archive::segment::{Findings, Segment};
 use crate::archive::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS};
 use crate::layout::BackupId;
+use crate::loss;
 use crate::policy::DAY_MS;
 
 /// A base is replaced after a day, or from this age on if its log has outgrown it.
@@ -166,7 +167,7 @@ pub(super) struct Chain {
     pub(super) restorable_ms: u64,
     /// What has happened since the previous point.
     flushed: DatabaseSet,
-    pub(super) lost_logs: LostLogs,
+    lost_logs: LostLogs,
     tracks: BTreeMap<String, Track>,
 }
 
@@ -290,8 +291,11 @@ impl Chain {
         let since_ms = self.tracks.values().map(|it| Some(it.base?.started_ms)).min()??;
         let distance_ms = unix_ms - std::mem::replace(&mut self.restorable_ms, unix_ms);
         let lost_logs = take(&mut self.lost_logs);
-        let has_lost_log = !lost_logs.shards.is_empty();
-        let has_changes = has_lost_log
+        let known = self.previous.as_ref().and_then(|(_, source)| source.losses.as_deref());
+        // The gap also tells readers which manifests to compare, even if the shard has left.
+        let is_broken = !lost_logs.shards.is_empty()
+            || !loss::added(known, cut.source.losses.as_deref()).is_empty();
+        let has_changes = is_broken
             || !self.flushed.is_empty()
             || self.tracks.values().any(|it| it.base_pages.is_some() || !it.log.is_empty());
         if !has_changes && self.may_skip(cut) {
@@ -302,7 +306,7 @@ impl Chain {
             previous: self.previous().map(|name| name.id),
             since_ms,
             flushed: take(&mut self.flushed),
-            follows_gap: has_lost_log
+            follows_gap: is_broken
                 || self.previous.is_some() && has_changes && distance_ms > MAX_DISTANCE_MS,
         };
         self.previous = Some((name, cut.source.clone()));

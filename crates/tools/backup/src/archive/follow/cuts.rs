@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::layout::{BackupId, is_cluster_id};
 use crate::lineage::{check_namespace, stored};
 use crate::manifest::Settings;
-use crate::settings;
+use crate::{loss, settings};
 
 /// The archiver warns each time that this many more cuts are waiting.
 const CUTS_PER_WARNING: usize = 12;
@@ -116,6 +116,7 @@ async fn take(
         Some((cut, _)) => cut.source.settings.clone(),
         None => settings::effective(&cluster).await?,
     };
+    let losses = loss::listed(&instant);
     let shards = instant.shards.into_iter().map(|ShardSnapshot { name, ranges }| {
         let known = previous.and_then(|(cut, _)| cut.shards.get(&name));
         let known = known.filter(|it| *it.ranges == *ranges);
@@ -134,6 +135,7 @@ async fn take(
             colocated_databases: instant.colocated_databases.unwrap_or_default(),
             during_import,
             settings,
+            losses,
         },
         committed,
         shards: shards.collect(),

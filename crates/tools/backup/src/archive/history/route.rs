@@ -8,8 +8,8 @@ use store::RecordKey;
 
 use crate::archive::point::RestorePoint;
 use crate::archive::segment::Segment;
-use crate::archive::timeline::Loss;
 use crate::layout::BackupId;
+use crate::loss::Loss;
 
 /// The logs that lead to a point, for one place at which the key may be stored.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(super) struct Leg {
     pub(super) former_log: Option<Vec<Segment>>,
     /// Whether these have all writes since the previous point. Others are only in a base.
     pub(super) is_complete: bool,
-    /// Whether one of the owners has lost its log since the previous point, and perhaps its data.
+    /// Whether one of the owners has lost its data since the previous point.
     pub(super) is_lost: bool,
 }
 
@@ -30,6 +30,8 @@ pub(super) struct Leg {
 pub(super) struct Route {
     previous: Option<BackupId>,
     ranges: BTreeMap<String, Rc<RangeSet>>,
+    /// What was lost directly before the first point of a chain, which has no earlier ranges.
+    pub(super) lost_ranges: Vec<(BackupId, RangeSet)>,
 }
 
 impl Route {
@@ -63,9 +65,11 @@ impl Route {
             let is_complete = former.is_some_and(|former| {
                 !has_paused || former.base.started_ms.max(owner.base.started_ms) <= previous_ms
             });
-            let mut lost = losses.iter().filter(|it| it.after == point.name.id);
-            let is_lost =
-                lost.any(|it| it.shard == owner.name || former_name == Some(it.shard.as_str()));
+            let lost = losses.iter().filter(|it| it.after == point.name.id);
+            let mut lost = lost.map(|it| it.accepted.shard.as_str());
+            let mut earlier = self.lost_ranges.iter().filter(|(id, _)| *id == point.name.id);
+            let is_lost = lost.any(|name| name == owner.name || former_name == Some(name))
+                || earlier.any(|(_, ranges)| ranges.contains(key.point()));
             Some(Leg { key, log: owner.log.clone(), former_log, is_complete, is_lost })
         };
         keys.into_iter().filter_map(leg).collect()

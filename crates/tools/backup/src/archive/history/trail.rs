@@ -26,7 +26,7 @@ pub enum Effect {
     Expired,
     /// Its database was flushed.
     Flushed,
-    /// Its shard has lost its log. If it has also lost its data, the key is gone.
+    /// Its shard has lost its data.
     Lost,
 }
 

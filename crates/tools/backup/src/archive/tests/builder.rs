@@ -7,7 +7,7 @@ use commands::Value;
 use commands::collection::{self, Head};
 use engine::{Change, ColumnFamily};
 use ring::{DatabaseSet, HashTags, KeyHash, RangeSet, RingRange};
-use shard_api::SnapshotId;
+use shard_api::{AcceptedLoss, SnapshotId};
 use store::{
     Flushes, Kind, MetaKey, Record, RecordKey, Scope, TransactionRecord, TransactionRecordKind,
 };
@@ -16,7 +16,7 @@ use transactions::{Stored, Write};
 
 use super::{name, put, source};
 use crate::archive::names::PointName;
-use crate::archive::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, Source};
+use crate::archive::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
 use crate::archive::segment::{self, Segment};
 use crate::crypto::NONCE_BYTES;
 use crate::manifest::seal;
@@ -82,7 +82,8 @@ pub(super) struct Builder {
     /// These apply to the next point.
     pub(super) committed: BTreeSet<u64>,
     pub(super) flushed: DatabaseSet,
-    pub(super) lost_logs: Option<LostLogs>,
+    /// Applies to all later points.
+    pub(super) losses: Vec<AcceptedLoss>,
     n_segments: u32,
 }
 
@@ -96,7 +97,7 @@ impl Builder {
             points: Vec::new(),
             committed: BTreeSet::new(),
             flushed: DatabaseSet::EMPTY,
-            lost_logs: None,
+            losses: Vec::new(),
             n_segments: 0,
         }
     }
@@ -130,17 +131,22 @@ impl Builder {
             });
         }
         let flushed = std::mem::take(&mut self.flushed);
-        let follows_gap = self.lost_logs.is_some();
+        let losses = Some(self.losses.clone());
+        let follows_gap = self.points.last().is_some_and(|it| it.source.losses != losses);
         let name = PointName { flushed, follows_gap, ..name(unix_ms, previous_ms, 1) };
         let point = RestorePoint {
             format: FORMAT,
             name,
-            source: Source { colocated_databases: DatabaseSet::from_iter([COLOCATED]), ..source() },
+            source: Source {
+                colocated_databases: DatabaseSet::from_iter([COLOCATED]),
+                losses,
+                ..source()
+            },
             encryption: None,
             marker: SnapshotId(unix_ms.into()),
             committed: std::mem::take(&mut self.committed),
             shards: listed,
-            lost_logs: self.lost_logs.take(),
+            lost_logs: None,
         };
         let file = seal(&point, None).unwrap();
         self.storage.put(&source().archive().point(&name), file.into()).await.unwrap();

@@ -8,9 +8,8 @@ use transactions::Write;
 use super::builder::{Builder, INTERVAL_MS, flush, key, prepare, remove, set};
 use crate::BackupId;
 use crate::archive::Effect::{self, Created, Deleted, Flushed, Lost, Written};
-use crate::archive::names::PointName;
-use crate::archive::point::LostLogs;
 use crate::archive::{HistoryQuery, KeyChange, history};
+use crate::loss::tests::lost;
 use crate::manifest::seal;
 
 /// Adds a point at which one shard owns the whole ring.
@@ -89,17 +88,13 @@ async fn a_new_shard_and_a_missing_segment_leave_gaps() {
     assert_eq!(find(&archive, "key", 0).await, (vec![], vec![2, 4, 5]));
 }
 
-fn loss_of(shard: &str) -> LostLogs {
-    LostLogs { shards: [shard.to_owned()].into(), predecessor: None }
-}
-
 #[tokio::test]
 async fn only_the_loss_of_its_own_shard_concerns_a_key() {
     let ours = key(0, "key");
     let mut archive = Builder::new();
     point(&mut archive, 0, &[&[set(&ours, 1)], &[]]).await;
     for shard in ["kv-1", "kv-0"] {
-        archive.lost_logs = Some(loss_of(shard));
+        archive.losses.push(lost(shard, 1));
         point(&mut archive, 0, &[&[], &[]]).await;
     }
     point(&mut archive, 0, &[&[set(&ours, 2)], &[]]).await;
@@ -112,9 +107,11 @@ async fn a_loss_that_ends_a_lineage_names_the_last_point_of_the_old_archive() {
     point(&mut archive, 0, &[&[set(&key(0, "key"), 1)]]).await;
     let mut first = archive.points[0].clone();
     let before = first.name.id;
-    let lineage = std::mem::replace(&mut first.source.lineage.id, "2".repeat(16));
-    first.name = PointName { follows_gap: true, ..super::name(2 * INTERVAL_MS, 0, 1) };
-    first.lost_logs = Some(LostLogs { predecessor: Some((lineage, before)), ..loss_of("kv-0") });
+    first.source.lineage.id = "2".repeat(16);
+    first.source.losses = Some(vec![lost("kv-0", 1)]);
+    first.name = super::name(2 * INTERVAL_MS, 0, 1);
+    // Another shard has taken over the ranges.
+    first.shards[0].name = "kv-1".to_owned();
     let path = first.source.archive().point(&first.name);
     archive.storage.put(&path, seal(&first, None).unwrap().into()).await.unwrap();
 

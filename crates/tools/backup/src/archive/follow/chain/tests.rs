@@ -151,12 +151,14 @@ fn a_lost_log_is_a_gap_until_that_shard_has_a_new_base() {
 }
 
 #[test]
-fn a_routine_base_within_a_gap_is_not_a_loss() {
-    let mut fixture = Fixture::with_point();
-    assert_eq!(fixture.cut(86_401, Log::Gone), None);
-    assert_eq!(fixture.copy_bases(86_401), ["a", "b"]);
-    fixture.cut(86_402, WRITES).unwrap();
-    assert_eq!(fixture.points[1].restarted_shards(&fixture.points[0]), ["a"]);
+fn an_accepted_loss_is_a_gap_even_if_its_shard_has_left() {
+    let mut chain = Fixture::with_point().chain;
+    let gaps = [(3, 0), (4, 1), (90, 1)].map(|(second, n_losses)| {
+        let mut cut = cut_of(second, if n_losses == 0 { &["a", "b"] } else { &["a"] });
+        cut.source.losses = Some(vec![crate::loss::tests::lost("b", 1); n_losses]);
+        chain.close(&cut).unwrap().name.follows_gap
+    });
+    assert_eq!(gaps, [false, true, false]);
 }
 
 #[test]
