@@ -211,7 +211,7 @@ mod tests {
             match (check_is_last(&timeline, flush, databases), expected) {
                 (Err(problem), Err(part)) => assert!(problem.contains(part), "{problem}"),
                 (result, _) => {
-                    assert_eq!(result.ok().map(|()| flush.before), expected.ok().map(id))
+                    assert_eq!(result.ok().map(|()| flush.before), expected.ok().map(id));
                 }
             }
         }

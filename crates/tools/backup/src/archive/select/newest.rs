@@ -134,7 +134,7 @@ impl<'a> Search<'a, '_> {
         )))
     }
 
-    /// Describes the recent losses whose keys a state lacks. The text continues a sentence about it.
+    /// Describes the recent losses whose keys a state lacks, in the rest of a sentence about it.
     pub(super) async fn missing_shards(&self, state: &Listed) -> Result<Option<String>, Error> {
         let Some(record) = state.complete().map(|it| it.record()) else { return Ok(None) };
         if record.losses.iter().flatten().all(|loss| record.repaired.contains(loss)) {
