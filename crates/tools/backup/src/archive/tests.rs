@@ -24,7 +24,7 @@ use super::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
 use super::{Interval, list, prune, verify};
 use crate::crypto::{Cipher, Hex256, NONCE_BYTES};
 use crate::loss::tests::lost;
-use crate::manifest::{Settings, seal};
+use crate::manifest::{Manifest, Settings, seal};
 use crate::policy::DAY_MS;
 use crate::{
     BackupId, Defect, Error, Key, Lineage, Location, Retention, Selector, Storage, StorageOptions,
@@ -330,4 +330,16 @@ fn a_point_of_release_0_5_0_names_its_lost_logs_but_no_loss() {
     let point = RestorePoint::decode(fixture).unwrap();
     assert!(point.name.follows_gap && point.source.losses.is_none());
     assert_eq!(point.lost_logs, Some(LostLogs { shards: BTreeSet::from(["kv-1".to_owned()]) }));
+}
+
+#[test]
+fn stored_losses_and_repairs_stay_readable() {
+    let point = RestorePoint::decode(include_bytes!("../../fixtures/point-with-losses.json"));
+    let point = point.unwrap().record();
+    let backup = Manifest::decode(include_bytes!("../../fixtures/manifest-with-losses.json"));
+    let backup = backup.unwrap().summary();
+    assert_eq!(point.repaired[0].shard, "kv-2");
+    assert_eq!(point.losses, Some(point.repaired));
+    assert_eq!(backup.losses, point.losses);
+    assert_eq!(backup.losses, backup.lineage.map(|lineage| lineage.repaired));
 }
