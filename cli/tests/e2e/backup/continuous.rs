@@ -115,7 +115,7 @@ fn every_type_is_restored_from_an_encrypted_archive_and_from_the_cache() -> anyh
         for command in [verify(archive.path()), at(&wanted.time)] {
             require_failure(command, &["encrypted", "--key-file"]).await?;
         }
-        require_failure(archive.restore(&target).args([&key, "--id=latest"]), &["--at latest"])
+        require_failure(archive.restore(&target).args(["--id=latest", &key]), &["--at latest"])
             .await?;
         require_failure(at(wanted.time.trim_end_matches('Z')).arg(&key), &["zone"]).await?;
         require_failure(at("1 day ago").arg(&key), &["outside", &points[0].id]).await?;
