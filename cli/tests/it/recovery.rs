@@ -177,10 +177,13 @@ async fn a_copy_of_a_half_imported_cluster_says_so() {
     };
     assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
     assert_fails(&cluster, "restore saved --if-exists", "unfinished import");
-    assert_warns(&run(&cluster, "backup saved"), "import");
+    let created = run(&cluster, "backup saved");
+    assert_warns(&created, "import");
+    let id = created["id"].as_str().unwrap();
     assert_fails(&cluster, "export dump.rdb", "import --abandon");
     cluster.send_commands("FLUSHALL");
-    assert_warns(&run(&cluster, "restore saved"), "import");
+    assert_fails(&cluster, "restore saved", "unfinished import");
+    assert_warns(&run(&cluster, &format!("restore saved --id {id}")), "import");
     cluster.stop();
 }
 
