@@ -16,7 +16,7 @@ spec:
   # again, it then comes back with its data instead of empty.
   restore:
     # The storage is that of `backup`. To read another, set `location` and its Secrets here.
-    # Or a time, such as "2026-03-14T14:02:55Z". Without `at`, the last nightly backup is restored.
+    # Or a time, such as "2026-03-14T14:02:55Z". Without `at`, a recent flush fails the restore.
     at: latest
   # Backups start once the restore has finished. They can go to the same location if the cluster
   # keeps its name and namespace. Otherwise `latest` would be ambiguous there.

@@ -317,7 +317,7 @@ backup:
 restore:
   # If empty, the location, Secrets, serviceAccountName and volumeClaim are those of backup.
   location: ""
-  # The ID of the backup. Defaults to latest.
+  # The ID of a backup or restore point. Defaults to the newest of either.
   id: ""
   # Instead of id, a moment in a continuous backup, such as "2026-03-14T14:02:55Z", or latest.
   at: ""

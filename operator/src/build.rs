@@ -133,5 +133,12 @@ fn selector(cluster: &ValidCluster, component: Component) -> Value {
     json!({ "matchLabels": cluster.names().selector(component) })
 }
 
+/// Adds to a pod's `annotations`, an object or null, those that keep node autoscalers from evicting
+/// it.
+pub fn forbid_eviction(annotations: &mut Value) {
+    annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] = "false".into();
+    annotations["karpenter.sh/do-not-disrupt"] = "true".into();
+}
+
 #[cfg(test)]
 mod tests;

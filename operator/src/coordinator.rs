@@ -47,6 +47,8 @@ pub(crate) struct RunningCoordinator {
     pub(crate) coordinator: Coordinator,
     /// The settings it was started with. Changing them requires a restart.
     settings: Settings,
+    /// Whether it would create a restoring ring. That matters only until a ring exists.
+    starts_closed: bool,
     directory: watch::Sender<BTreeMap<String, ShardAddresses>>,
 }
 
@@ -72,7 +74,7 @@ impl RunningCoordinator {
             parallel_handoffs: usize::try_from(spec.rebalance.parallel_handoffs).unwrap_or(1),
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
             auto_balance: spec.rebalance.auto.map(auto_balance),
-            restoring: spec.restore.is_some(),
+            restoring: cluster.starts_closed(),
             colocated: cluster.colocated(),
             initial_version: cluster.pinned_version.unwrap_or(ClusterVersion::NEWEST),
             poll_idle: POLL_IDLE,
@@ -90,12 +92,14 @@ impl RunningCoordinator {
             object,
             triggers,
         ));
-        Ok(Self { coordinator, settings: settings(cluster, token), directory })
+        let (settings, starts_closed) = (settings(cluster, token), cluster.starts_closed());
+        Ok(Self { coordinator, settings, starts_closed, directory })
     }
 
     /// Whether the coordinator can keep running with this spec and token.
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
         self.settings == settings(cluster, token.clone())
+            && (self.starts_closed == cluster.starts_closed() || cluster.stored_version.is_some())
             && self.coordinator.status().state != ClusterState::Superseded
     }
 

@@ -253,7 +253,10 @@ pub(crate) fn between(
         (ConditionType::SettingsErased, "Upgrade"),
         (ConditionType::UpgradeHeld, "Upgrade"),
     ] {
-        if let Some((_, true, new)) = changed(of) {
+        // Every new cluster with backups starts empty.
+        if let Some((_, true, new)) = changed(of)
+            && new.reason != reason::BOOTSTRAPPING
+        {
             events.push(warning(&new.reason, action, &new.message));
         }
     }

@@ -46,7 +46,7 @@ pub(crate) fn obstacle(observed: &ObservedState, jobs: &ObservedJobs) -> Option<
         let name = &pvc.name;
         return Some(format!("PVC {name} is being deleted, and is lost as soon as {pod} stops"));
     }
-    let mut all = jobs.backups.iter().chain(&jobs.restore);
+    let mut all = jobs.backups.iter().chain(&jobs.restore).chain(&jobs.check);
     let job =
         all.find(|job| job.is_active() && job.pod.as_ref().is_none_or(|it| !it.cannot_run))?;
     Some(format!("waiting for Job {} to finish", job.name))

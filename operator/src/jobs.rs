@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+mod check;
 mod cleanup;
 pub(crate) mod restore;
 pub(crate) mod sidecars;

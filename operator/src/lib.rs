@@ -36,7 +36,8 @@ mod volumes;
 
 use crd::quantity;
 
-pub use build::jobs::add_scratch;
+pub use build::forbid_eviction;
+pub use build::jobs::{add_scratch, require_colocation};
 pub use config::Config;
 #[doc(hidden)]
 pub use metrics::sample_metrics;

@@ -54,6 +54,8 @@ pub(crate) struct ValidCluster {
     pub(crate) skips_node_check: bool,
     /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
     pub(crate) is_scale_in_forced: bool,
+    /// Whether the user has accepted the [loss](Self::loss_of_all_data) of all earlier data.
+    pub(crate) is_empty_start_accepted: bool,
     /// The spec, with `image` always set. While an upgrade is held, that is the present image.
     /// Once the login is [resolved](Self::resolve_login), only an open cluster has no `auth`.
     /// `restore` includes what it inherits from `backup`.
@@ -72,6 +74,37 @@ impl ValidCluster {
             "kubectl ringkv restore {} --namespace {} --shard {shard} {source}",
             self.name, self.namespace
         ))
+    }
+
+    /// Whether the ID comes from existing PVCs. A new ID is the KvCluster's UID.
+    pub(crate) fn has_adopted_id(&self) -> bool {
+        self.uid.replace('-', "").parse().is_ok_and(|own: ClusterId| own != self.id)
+    }
+
+    /// The entry of the annotation that accepts a start on empty PVCs. The KvCluster's UID stands
+    /// for the lost volumes, so that it accepts no later loss, even in a copy of the resource.
+    pub(crate) fn loss_of_all_data(&self) -> String {
+        format!("{}/{}", self.names().shard(0), self.uid.replace('-', ""))
+    }
+
+    /// Whether a new ring without a restore has to wait for the user's consent.
+    pub(crate) fn must_accept_empty_start(&self) -> bool {
+        self.has_adopted_id() && !self.is_empty_start_accepted
+    }
+
+    /// Whether a new ring starts closed to clients, because the cluster may have data elsewhere.
+    pub(crate) fn starts_closed(&self) -> bool {
+        self.spec.restore.is_some() || self.spec.backup.is_some() || self.has_adopted_id()
+    }
+
+    /// Whether `restore` asks for the newest state in another location than that of `backup`.
+    pub(crate) fn restores_latest_elsewhere(&self) -> bool {
+        let (Some(restore), Some(backup)) = (&self.spec.restore, &self.spec.backup) else {
+            return false;
+        };
+        let [from, to] = [&restore.job, &backup.job]
+            .map(|job| (job.location.trim_end_matches('/'), &job.volume_claim));
+        restore.at.as_ref().unwrap_or(&restore.id) == "latest" && from != to
     }
 
     pub(crate) fn names(&self) -> Names<'_> {
@@ -192,7 +225,7 @@ pub(crate) fn validate(
     spec.image_pull_secrets.retain(|one| !one.name.is_empty() && named.insert(one.name.clone()));
     let max_size = spec.storage.max_size.as_ref();
     let document = cluster.status.as_ref().and_then(|status| status.ring_document().ok()?);
-    Ok(ValidCluster {
+    let mut valid = ValidCluster {
         name,
         namespace: cluster.namespace().unwrap_or_default(),
         uid: cluster.uid().unwrap_or_default(),
@@ -214,8 +247,14 @@ pub(crate) fn validate(
             .annotations()
             .get(FORCE_SCALE_IN)
             .is_some_and(|value| value.trim().parse() == Ok(spec.replicas)),
+        is_empty_start_accepted: false,
         spec,
-    })
+    };
+    valid.is_empty_start_accepted = cluster.accepted_losses().is_ok_and(|losses| {
+        let all = valid.loss_of_all_data();
+        losses.iter().any(|it| format!("{}/{}", it.shard, it.incarnation) == all)
+    });
+    Ok(valid)
 }
 
 fn check_name(name: &str) -> Result<(), String> {

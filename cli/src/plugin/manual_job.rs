@@ -61,12 +61,15 @@ pub(super) fn build(
         mount["readOnly"] = json!(true);
     }
     if let Task::Restore { scratch_size } = request.task {
+        operator::require_colocation(cluster["spec"]["colocatedDatabases"].is_null(), container);
         let settings = &cluster["spec"]["restore"];
         if settings["resources"].is_object() {
             container["resources"] = settings["resources"].clone();
         }
         let size = scratch_size.or(settings["scratchSize"].as_str());
         operator::add_scratch(size, &mut pod["spec"]);
+        // The Job is not retried, so an eviction would leave the restore unfinished.
+        operator::forbid_eviction(&mut pod["metadata"]["annotations"]);
     }
     let owner = json!({
         // kubectl reads `v1`, which a rollback of the CRD removes.
@@ -203,6 +206,17 @@ mod tests {
             let pod = pod(&cluster, Task::Restore { scratch_size }, None, "--overwrite");
             assert!(pod["spec"]["volumes"].to_string().contains(expected), "{pod}");
             assert_eq!(pod["spec"]["containers"][0]["resources"], resources);
+        }
+    }
+
+    #[test]
+    fn a_restore_is_not_evicted_and_spreads_only_what_the_spec_spreads() {
+        for (databases, is_required) in [(json!(null), "true"), (json!([]), "false")] {
+            let cluster = json!({ "spec": { "colocatedDatabases": databases } });
+            let pod = pod(&cluster, RESTORE, None, "--overwrite");
+            let variable = json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": is_required });
+            assert_eq!(pod["spec"]["containers"][0]["env"][0], variable);
+            assert_eq!(pod["metadata"]["annotations"]["karpenter.sh/do-not-disrupt"], "true");
         }
     }
 

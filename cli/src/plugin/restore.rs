@@ -36,8 +36,7 @@ pub(super) struct RestoreArgs {
 /// The options that describe a new restore.
 #[derive(Debug, Args)]
 struct RestoreJob {
-    /// ID of the backup or restore point [default: the newest backup or, if the cluster has no
-    /// schedule, as with --at latest]
+    /// ID of the backup or restore point [default: the newest of either, unless that is unclear]
     #[arg(long, value_parser = checked::<Selector>)]
     id: Option<String>,
     /// Restore the state at this time from a continuous backup: a date and time with a zone,
@@ -66,8 +65,11 @@ struct RestoreJob {
     /// Replace function libraries of the same names even with --db; all databases share them
     #[arg(long)]
     replace_libraries: bool,
-    /// Fail before the first write, rather than warn, if a database that was colocated is not
-    /// colocated in the cluster
+    /// Spread a database that was colocated over all shards, unless the cluster colocates it; this
+    /// is the default if spec.colocatedDatabases is set
+    #[arg(long, conflicts_with = "require_colocation")]
+    spread: bool,
+    /// Keep such a database colocated, or fail before the first write; otherwise the default
     #[arg(long)]
     require_colocation: bool,
     /// Read this location instead of spec.backup.location, with the same credentials and key
@@ -95,12 +97,9 @@ fn checked<T: std::str::FromStr>(argument: &str) -> Result<String, T::Err> {
 }
 
 impl RestoreJob {
-    /// The options for `ringkv restore`. `backup` is `spec.backup`.
-    fn arguments(&self, backup: &Value, now_ms: u64) -> Vec<String> {
-        let has_only_points = backup["schedule"].is_null() && backup["continuous"] == true;
-        let is_default = self.id.is_none() && !self.before_flush;
-        let at = self.at.or((is_default && has_only_points).then_some(Moment::Latest));
-        let at = at.map(|moment| time_argument(moment, now_ms));
+    /// The options for `ringkv restore`.
+    fn arguments(&self, now_ms: u64) -> Vec<String> {
+        let at = self.at.map(|moment| time_argument(moment, now_ms));
         let values = [
             ("id", self.id.as_slice()),
             ("at", at.as_slice()),
@@ -113,6 +112,7 @@ impl RestoreJob {
             ("--overwrite", self.overwrite),
             ("--resume-ttls", self.resume_ttls),
             ("--replace-libraries", self.replace_libraries),
+            ("--spread", self.spread),
             ("--require-colocation", self.require_colocation),
         ];
         let mut arguments = Vec::new();
@@ -156,7 +156,11 @@ pub(super) async fn run(args: &RestoreArgs, options: KubectlOptions) -> Result<(
         (Some(id), Some(written)) => {
             format!("restore of {id} succeeded: {} written\n", humanize::plural(written, "key"))
         }
-        _ => "the restore succeeded\n".to_owned(),
+        _ => format!(
+            "the restore succeeded, but its result is gone or unreadable; for any warnings, see \
+             `{}`\n",
+            kubectl.command_line(&format!("logs job/{job}"))
+        ),
     };
     result["job"] = json!(job);
     args.output.print(&result, text)
@@ -200,7 +204,7 @@ async fn start(args: &RestoreJob, cluster: &Cluster, now_ms: u64) -> Result<Stri
     let request = Request {
         task: Task::Restore { scratch_size: args.scratch_size.as_deref() },
         location: args.location.as_deref(),
-        arguments: args.arguments(&cluster.resource["spec"]["backup"], now_ms),
+        arguments: args.arguments(now_ms),
     };
     let name = job::unique_name(&cluster.names().restore());
     let manifest = manual_job::build(&name, &cluster.resource, &cron_job, &request)?;
@@ -248,31 +252,30 @@ mod tests {
         args: RestoreArgs,
     }
 
-    fn arguments(line: &str, backup: &Value) -> String {
+    fn arguments(line: &str) -> String {
         let parsed = Line::try_parse_from(["restore"].into_iter().chain(line.split(' '))).unwrap();
-        parsed.args.job.arguments(backup, 1_773_496_920_000).join(" ")
+        parsed.args.job.arguments(1_773_496_920_000).join(" ")
     }
 
     #[test]
     fn the_selection_is_passed_on_with_an_absolute_time() {
-        let scheduled = json!({ "schedule": "@daily", "continuous": true });
         for (line, expected) in [
             ("--only=-a,b --only c --resume-ttls", "--only=-a,b --only=c --resume-ttls"),
             ("--db 0:5,1 --before-flush", "--db=0:5 --db=1 --before-flush"),
             ("--shard a-1 --at -2m", "--at=2026-03-14T14:00:00.000Z --shard=a-1"),
         ] {
-            assert_eq!(arguments(line, &scheduled), expected);
+            assert_eq!(arguments(line), expected);
         }
     }
 
     #[test]
-    fn without_a_schedule_the_newest_point_is_the_default() {
+    fn the_command_chooses_the_state_unless_the_user_has() {
         for (line, expected) in [
-            ("--overwrite", "--at=latest --overwrite"),
+            ("--overwrite --spread", "--overwrite --spread"),
             ("--id latest", "--id=latest"),
             ("--before-flush", "--before-flush"),
         ] {
-            assert_eq!(arguments(line, &json!({ "continuous": true })), expected);
+            assert_eq!(arguments(line), expected);
         }
     }
 }

@@ -1,22 +1,23 @@
-//! Pure. The CronJob that backs a cluster up, the Deployment that archives it, and the Job that
-//! restores it. All run the command line against the routers' HTTP port, and get neither the
-//! cluster token nor an API token.
+//! Pure. The CronJob that backs a cluster up, the Deployment that archives it, and the Jobs that
+//! look for its backups and restore it. All run the command line against the routers' HTTP port,
+//! and get neither the cluster token nor an API token.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crd::names::{CLUSTER_ID_LABEL, Component, ROUTER_HTTP_PORT};
+use crd::names::{CLUSTER_ID_LABEL, Component, Names, ROUTER_HTTP_PORT};
 use crd::{Backup, JobSettings, PodSettings, Restore};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt as _;
 use ring::DatabaseSet;
 use serde_json::{Value, json};
 
 use super::pod::{self, HOSTNAME, MountedSecret, extend, non_empty};
 use super::{Manifest, labels, manifest, metadata, selector};
-use crate::observed::{SPEC_HASH, URL_OPTION};
+use crate::observed::{ObservedJob, SPEC_HASH, URL_OPTION};
 use crate::validate::ValidCluster;
 
 /// The key of `encryptionKeySecret` that holds the encryption key.
@@ -37,6 +38,8 @@ const RESULT_FILE: &str = "/dev/termination-log";
 const DEADLINE_MARGIN_SECONDS: i64 = 120;
 const MAX_BACKUP_RETRIES: u32 = 2;
 const MAX_RESTORE_RETRIES: u32 = 4;
+/// The status names the choices only once the check has failed for good.
+const MAX_CHECK_RETRIES: u32 = 1;
 /// How long the archiver stays on a failed node. The default of 300 s can outlast the retained log.
 const NODE_FAILURE_SECONDS: u32 = 30;
 
@@ -138,15 +141,42 @@ pub(crate) fn restore(
 ) -> Manifest {
     let options = restore_options(restore);
     let mut spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
-    // The ID of a restore point looks like that of a backup.
-    if restore.at.is_some() || restore.id != "latest" {
-        add_scratch(restore.scratch_size.as_deref(), &mut spec["template"]["spec"]);
-    }
-    let mut metadata = metadata(cluster, Component::Restore, cluster.names().restore());
-    metadata.labels = Some(job_labels(cluster, Component::Restore));
+    add_scratch(restore.scratch_size.as_deref(), &mut spec["template"]["spec"]);
     let settings = colocated.iter().fold(spec.to_string(), |all, it| format!("{all} {it}"));
-    metadata.annotations = Some(hash_annotation(&settings));
+    restore_job(cluster, cluster.names().restore(), &spec, &settings)
+}
+
+/// The name of the Job that [`check`] builds.
+pub(crate) fn check_name(names: Names<'_>) -> String {
+    format!("{}-check", names.0)
+}
+
+/// Builds the Job that fails if `storage` has a backup or restore point of this cluster. It is not
+/// part of the restore's pod, which may need another ServiceAccount, or another node.
+pub(crate) fn check(cluster: &ValidCluster, storage: &JobSettings, routers: IpAddr) -> Manifest {
+    let options = vec!["--fail-if-exists".to_owned()];
+    let mut spec = job_spec(cluster, Component::Restore, storage, routers, options);
+    spec["backoffLimit"] = json!(MAX_CHECK_RETRIES);
+    restore_job(cluster, check_name(cluster.names()), &spec, &spec.to_string())
+}
+
+/// Whether `job` was created with the settings of `desired`.
+pub(crate) fn is_current(job: &ObservedJob, desired: &Manifest) -> bool {
+    job.spec_hash.as_ref() == desired.object.annotations().get(SPEC_HASH)
+}
+
+fn restore_job(cluster: &ValidCluster, name: String, spec: &Value, settings: &str) -> Manifest {
+    let mut metadata = metadata(cluster, Component::Restore, name);
+    metadata.labels = Some(job_labels(cluster, Component::Restore));
+    metadata.annotations = Some(hash_annotation(settings));
     manifest::<Job>(metadata, json!({ "spec": spec }))
+}
+
+/// Tells the restore in `container` whether the databases that were colocated in the backup must be
+/// colocated in the cluster. Unlike `--spread`, the variable works with every release.
+pub fn require_colocation(is_required: bool, container: &mut Value) {
+    let variable = json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": is_required.to_string() });
+    extend(&mut container["env"], [variable]);
 }
 
 /// Adds a volume for rebuilding a restore point to the spec of a pod, which must have a container.
@@ -171,10 +201,10 @@ pub fn add_scratch(size: Option<&str>, pod: &mut Value) {
 /// An option is passed only if the spec asks for it, because an older image would reject it.
 fn restore_options(restore: &Restore) -> Vec<String> {
     let source = match &restore.at {
-        Some(time) => format!("--at={time}"),
-        None => format!("--id={}", restore.id),
+        Some(time) => Some(format!("--at={time}")),
+        None => (restore.id != "latest").then(|| format!("--id={}", restore.id)),
     };
-    let mut options = vec![source];
+    let mut options = Vec::from_iter(source);
     options.extend((restore.if_exists == Some(true)).then(|| "--if-exists".to_owned()));
     for database in &restore.databases {
         let target = database.target.unwrap_or(database.source);
@@ -243,22 +273,23 @@ fn command_template(
     let mount =
         directory.map(|it| json!({ "name": VOLUME, "mountPath": it, "readOnly": is_restore }));
     let credentials = job.credentials_secret.as_ref();
-    // The restore then names the databases to colocate. An older image ignores the variable.
-    let colocation = (is_restore && cluster.colocated().is_none())
-        .then(|| json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": "true" }));
     // A copy of this pod in another namespace then refuses to back up the original.
     let own = json!({ "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.namespace" } });
     let namespace =
         (!is_restore).then(|| json!({ "name": "RINGKV_REQUIRE_NAMESPACE", "valueFrom": own }));
-    let container = json!({
+    let mut container = json!({
         "name": component.as_str(),
         "args": args,
-        "env": Vec::from_iter(colocation.or(namespace)),
+        "env": Vec::from_iter(namespace),
         "envFrom": credentials.map(|name| json!([{ "secretRef": { "name": name } }])),
         "volumeMounts": Vec::from_iter(mount),
         // The log explains a failure that left no result, such as an image without the command.
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
+    if is_restore {
+        // Unless the spec decides, the restore names the databases to colocate.
+        require_colocation(cluster.colocated().is_none(), &mut container);
+    }
     let (secrets, container) = pod::with_reloaded(cluster, component, secrets, container);
     template(cluster, component, job, &secrets, container)
 }

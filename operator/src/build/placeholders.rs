@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::{Value, json};
 
 use super::pod::{self, HOSTNAME, non_empty};
-use super::{Manifest, disruption, labels, manifest, metadata, selector};
+use super::{Manifest, disruption, forbid_eviction, labels, manifest, metadata, selector};
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
@@ -50,10 +50,8 @@ fn deployment(cluster: &ValidCluster, n_pods: usize, affinity: &Value) -> Manife
     let mut container = pod::with_common_settings(cluster, &settings, &[], container);
     // A quota may require limits.
     container["resources"]["limits"] = container["resources"]["requests"].clone();
-    let annotations = json!({
-        "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
-        "karpenter.sh/do-not-disrupt": "true",
-    });
+    let mut annotations = Value::Null;
+    forbid_eviction(&mut annotations);
     // Karpenter's drain ignores a pod that tolerates all taints.
     let always = [
         json!({ "operator": "Exists", "effect": "NoExecute" }),

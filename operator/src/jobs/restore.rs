@@ -1,23 +1,23 @@
 //! Pure. Decides how the restore of a new cluster proceeds, and adds that to the status.
 //!
 //! The ring document says whether a cluster is restoring, so that state is on every volume and
-//! outlives the KvCluster. Only the success of the restore Job ends it; changing the spec does not.
+//! outlives the KvCluster. Once a restore has been asked for, only the success of its Job ends that
+//! state; changing the spec does not.
 
-use crd::ConditionType::{Available, Degraded, Progressing, Restored};
+use crd::ConditionType::{Available, Degraded, Progressing, Restored, StartedEmpty};
 use crd::{KvClusterStatus, SucceededJob, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt;
 use ring::DatabaseSet;
 
 use crate::build::{Manifest, jobs};
 use crate::condition::{ConditionState, summarize};
-use crate::observed::{JobState, ObservedJob, ObservedJobs, SPEC_HASH};
+use crate::observed::{JobState, ObservedJob, ObservedJobs};
 use crate::view::View;
 
 /// Advised only while the ring is restoring, which means that no client has been served.
 const START_OVER: &str = "delete the KvCluster and its PVCs";
 
-/// The next action on a restore.
+/// The next action on a restore, or on the check before it.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RestoreStep<'a> {
     Wait,
@@ -60,6 +60,16 @@ impl View<'_> {
             return RestoreStep::Delete(&job.uid);
         }
         let Some(document) = self.document else { return RestoreStep::Wait };
+        if self.is_starting_empty(stored) {
+            // It is left over from an earlier cluster with the same ID.
+            if let Some(job) = &jobs.restore {
+                return RestoreStep::Delete(&job.uid);
+            }
+            let may_open = self.is_bootstrapped()
+                && !self.cluster.must_accept_empty_start()
+                && self.is_cleared(jobs, stored);
+            return if may_open { RestoreStep::Finish } else { RestoreStep::Wait };
+        }
         // The Job is deleted after the restore, so the status must have its result by then.
         if let Some(success) = self.success(jobs).filter(|_| self.is_restoring()) {
             let is_stored = stored.restore.as_ref().is_some_and(|it| it.time == success.time);
@@ -72,21 +82,34 @@ impl View<'_> {
             .map(|(it, at)| jobs::restore(self.cluster, it, at, colocated));
         let is_colocating = self.cluster.colocated().is_some_and(|it| it != colocated)
             && self.ring.colocation_refusals.is_empty();
+        // The status must stop saying that the ring is empty before anything is written.
+        let may_create = !is_colocating
+            && document.closed_databases.is_empty()
+            && stored.condition(StartedEmpty).is_none()
+            && self.is_cleared(jobs, stored);
+        self.job_step(jobs.restore.as_ref(), desired, may_create, now)
+    }
+
+    /// Plans how to get from the `existing` Job to the `desired` one.
+    pub(super) fn job_step<'a>(
+        &self,
+        existing: Option<&'a ObservedJob>,
+        desired: Option<Manifest>,
+        may_create: bool,
+        now: &Time,
+    ) -> RestoreStep<'a> {
         let is_serving = self.is_bootstrapped()
             && !self.observed.verdict.delays_restore()
-            && !is_colocating
-            && document.closed_databases.is_empty()
             && self.observed.routers_available > 0
             && self.ring.shards.iter().all(|shard| shard.ready);
-        match (&jobs.restore, desired) {
+        match (existing, desired) {
             (Some(job), Some(it))
-                if job.spec_hash.as_ref() == it.object.annotations().get(SPEC_HASH)
-                    && !self.is_restore_stranded(job, now) =>
+                if jobs::is_current(job, &it) && !self.is_restore_stranded(job, now) =>
             {
                 RestoreStep::Wait
             }
             (Some(job), _) => RestoreStep::Delete(&job.uid),
-            (None, Some(desired)) if is_serving => RestoreStep::Create(Box::new(desired)),
+            (None, Some(it)) if is_serving && may_create => RestoreStep::Create(Box::new(it)),
             (None, _) => RestoreStep::Wait,
         }
     }
@@ -101,9 +124,15 @@ impl View<'_> {
         before: &KvClusterStatus,
         now: &Time,
     ) -> KvClusterStatus {
-        let state = if self.is_restoring() {
+        let state = if self.is_starting_empty(&status) {
+            let state = self.empty_start(jobs, &status, problem);
+            hold_back(&mut status, &state, before, now);
+            return summarize(status, before, now);
+        } else if self.is_restoring() {
             status.restore = self.success(jobs).cloned();
-            let state = self.unfinished_restore(jobs, problem);
+            let check = self.unfinished_check(jobs, &status, problem);
+            let check = check.filter(|_| self.own_job(jobs).is_none());
+            let state = check.unwrap_or_else(|| self.unfinished_restore(jobs, problem));
             hold_back(&mut status, &state, before, now);
             state
         } else if let Some(success) = &status.restore {
@@ -170,7 +199,7 @@ fn finished_restore(success: &SucceededJob) -> ConditionState {
     let time = success.time.0;
     let mut message = match (&success.id, success.keys) {
         (Some(id), _) => format!("restored backup {id} at {time}"),
-        (None, None) => format!("the restore Job succeeded at {time}, but its result is gone"),
+        (None, None) => format!("the restore Job succeeded at {time}, but its result is unknown"),
         (None, Some(_)) => {
             let message = format!(
                 "the cluster started empty at {time}, because the location held no backup; if you \

@@ -26,6 +26,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
+use crate::build::jobs::check_name;
 use crate::observed::{
     ObservedAccess, ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod,
     ObservedPvc, ObservedRollout, ObservedState, ObservedStatefulSet, Peer, has_revoked_token,
@@ -191,6 +192,7 @@ impl Watched {
                 .map(|it| ObservedCronJob::of(it)),
             backups: of_component(Component::Backup).collect(),
             restore: of_component(Component::Restore).find(|it| it.name == names.restore()),
+            check: of_component(Component::Restore).find(|it| it.name == check_name(names)),
             archiver: of_cluster(&self.deployments, namespace, cluster)
                 .iter()
                 .find(|it| it.name_any() == names.archiver())

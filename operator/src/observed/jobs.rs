@@ -37,6 +37,8 @@ pub(crate) struct ObservedJobs {
     /// The backup Jobs, both scheduled and manual.
     pub(crate) backups: Vec<ObservedJob>,
     pub(crate) restore: Option<ObservedJob>,
+    /// The Job that looks for the data of a new cluster in `backup.location`.
+    pub(crate) check: Option<ObservedJob>,
     pub(crate) archiver: Option<ObservedArchiver>,
 }
 
@@ -262,13 +264,18 @@ fn state(job: &Job, pods: &[&Pod]) -> JobState {
     let succeeded_at =
         last_exit.filter(|it| it.exit_code == 0).and_then(|it| it.finished_at.clone());
     if let Some(time) = ended("Complete").map(|(time, _)| time).or(succeeded_at) {
-        let result = exits.find(|it| it.exit_code == 0).map(result).unwrap_or_default();
+        let result = exits.find(|it| it.exit_code == 0).map(result);
+        let is_unreadable = result.as_ref().is_some_and(|it| !it.is_object());
+        let result = result.unwrap_or_default();
         let id = result["id"].as_str().map(str::to_owned);
         let (keys, bytes) = (result["keys"].as_i64(), result["bytes"].as_i64());
         let warnings = result["warnings"].as_array().into_iter().flatten();
         let warnings: Vec<&str> = warnings.filter_map(Value::as_str).collect();
         let warning = (!warnings.is_empty()).then(|| one_line(&warnings.join("; ")));
         let job = job.name_any();
+        let warning = warning.or(is_unreadable.then(|| {
+            format!("the Job's result is unreadable; for any warnings, see kubectl logs job/{job}")
+        }));
         return JobState::Succeeded(SucceededJob { job, time, id, keys, bytes, warning });
     }
     let error = exits.find(|it| it.exit_code != 0).map(error);

@@ -1,5 +1,5 @@
-//! Shell. The step that maintains the backup CronJob, the archiver and the restore Job. Its
-//! failures go into the conditions `BackedUp` and `Restored`, and do not fail the reconcile.
+//! Shell. The step that maintains the backup CronJob, the archiver, the restore Job and the check
+//! before it. Its failures go into the conditions, and do not fail the reconcile.
 
 use std::fmt::Debug;
 
@@ -43,9 +43,13 @@ impl Reconcile<'_> {
         let backup = backup.and(self.stop_sidecars(view, &jobs.backups, &jobs).await);
         let restore = self.restore(view, &jobs, coordinator).await;
         let restore = restore.and(self.stop_sidecars(view, jobs.restore.as_slice(), &jobs).await);
+        let restore = restore.and(self.check_backups(view, &jobs).await);
+        let restore = restore.and(self.stop_sidecars(view, jobs.check.as_slice(), &jobs).await);
         // Neither a refused pod nor the end of a grace period triggers a reconcile.
-        let is_active = jobs.backups.iter().chain(&jobs.restore).any(ObservedJob::is_active);
-        let must_poll = is_active || backup.is_err() || restore.is_err();
+        let mut all = jobs.backups.iter().chain(&jobs.restore).chain(&jobs.check);
+        let is_active = all.any(ObservedJob::is_active);
+        // Nor does a stored status, for which the next step of a closed cluster may be waiting.
+        let must_poll = is_active || view.is_restoring() || backup.is_err() || restore.is_err();
         self.memory.backup_problem = backup.err().map(|error| error.to_string());
         let problem = restore.err().map(|error| error.to_string());
         let before = self.stored_status();
@@ -59,7 +63,7 @@ impl Reconcile<'_> {
     async fn observe_jobs(&self, view: View<'_>) -> ObservedJobs {
         let namespace = &view.cluster.namespace;
         let mut jobs = self.context.watched.jobs(namespace, &view.cluster.name);
-        for job in jobs.backups.iter_mut().chain(&mut jobs.restore) {
+        for job in jobs.backups.iter_mut().chain(&mut jobs.restore).chain(&mut jobs.check) {
             if job.is_active() && job.pod.is_none() {
                 job.refusal = failed_create(&self.context.client, namespace, &job.uid).await;
             }
@@ -194,6 +198,27 @@ impl Reconcile<'_> {
         match step {
             RestoreStep::Create(job) => self.apply_job(*job).await,
             RestoreStep::Wait => jobs.restore.iter().try_for_each(|it| require_pod("restore", it)),
+            RestoreStep::Delete(_) | RestoreStep::Finish => Ok(()),
+        }
+    }
+
+    /// Maintains the Job that looks for the cluster's data in `backup.location`.
+    async fn check_backups(
+        &mut self,
+        view: View<'_>,
+        jobs: &ObservedJobs,
+    ) -> Result<(), ReconcileError> {
+        let (cluster, stored) = (view.cluster, self.stored_status());
+        let step = view.check_step(jobs, &stored, &now());
+        if let RestoreStep::Delete(uid) = step {
+            self.delete::<Job>(&cluster.namespace, &jobs::check_name(cluster.names()), uid).await?;
+        }
+        let Some(storage) = view.storage_to_check(&stored) else { return Ok(()) };
+        check_job("backup", storage).map_err(ReconcileError::InvalidSpec)?;
+        credentials::require_for_job(&self.context.client, cluster, "backup", storage).await?;
+        match step {
+            RestoreStep::Create(job) => self.apply_job(*job).await,
+            RestoreStep::Wait => jobs.check.iter().try_for_each(|it| require_pod("backup", it)),
             RestoreStep::Delete(_) | RestoreStep::Finish => Ok(()),
         }
     }

@@ -34,8 +34,12 @@ impl Reporter<'_> {
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
         let tokens =
             self.view.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
-        let others =
-            [self.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
+        let others = [
+            self.describe_larger_volumes(),
+            self.describe_crowding(),
+            self.describe_cache(),
+            self.describe_other_restore_location(),
+        ];
         joined(all.chain(tokens).chain(others.into_iter().flatten()))
             .unwrap_or_else(|| "no problems detected".to_owned())
     }

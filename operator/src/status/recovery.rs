@@ -3,33 +3,72 @@
 use std::collections::BTreeSet;
 
 use crd::names::{CLUSTER_ID_LABEL, CLUSTER_LABEL};
-use crd::{ConditionType, PvcRetention, condition_reasons as reason};
+use crd::{ACCEPT_DATA_LOSS, ConditionType, PvcRetention, condition_reasons as reason};
 use handoff::ClusterId;
 
 use super::Reporter;
 use crate::condition::ConditionState;
 use crate::factor;
 use crate::validate::ValidCluster;
+use crate::view::View;
 
 /// The term in which a ring is created. A recovered ring has a term above those on its volumes.
 const FIRST_TERM: u64 = 1;
 
 impl Reporter<'_> {
-    /// Builds the condition `StartedEmpty` if a new ring was created under an earlier cluster's ID.
-    /// The condition stays, because nothing else would tell later that the data is missing.
+    /// Builds the condition `StartedEmpty` for a ring that was created without a restore. While the
+    /// ring is closed, that is the evidence that it holds no part of a backup. Under an earlier
+    /// cluster's ID the condition stays, because nothing else would tell that the data is missing.
     pub(super) fn started_empty(&self) -> Option<ConditionState> {
-        let before = self.before;
-        let is_created = factor::is_new(before)
-            && self.view.document.is_some_and(|document| document.term == FIRST_TERM);
-        let is_unexpected = self.has_adopted_id() && self.view.cluster.spec.restore.is_none();
+        let (View { cluster, observed, document, .. }, before) = (self.view, self.before);
+        let is_open = document.is_some_and(|it| !it.is_restoring());
+        let is_created = match document {
+            Some(document) => document.term == FIRST_TERM,
+            // The operator may restart, and so begin another term, before it reports the ring.
+            None => observed.pvcs.is_empty() && !cluster.has_adopted_id(),
+        };
+        let is_new = is_created
+            && factor::is_new(before)
+            && cluster.starts_closed()
+            && before.condition(ConditionType::Restored).is_none();
         let is_known = before.condition(ConditionType::StartedEmpty).is_some();
-        (is_known || is_created && is_unexpected).then(|| {
-            let message = format!(
-                "the PVCs of cluster {} already existed but held no data, so the cluster started \
-                 empty. If you expected data, restore the volumes' contents or a backup",
-                self.view.cluster.id
-            );
-            ConditionState::yes(reason::EMPTY_VOLUMES, message)
+        let is_empty = match cluster.spec.restore {
+            None => is_known || is_new,
+            Some(_) => is_known && is_open,
+        };
+        if !is_empty {
+            return None;
+        }
+        if !cluster.has_adopted_id() {
+            let message = "the cluster is new, and serves clients once spec.backup.location is \
+                known to hold none of its data";
+            return (!is_open).then(|| ConditionState::yes(reason::BOOTSTRAPPING, message));
+        }
+        let ValidCluster { name, namespace, id, .. } = cluster;
+        let remedy = if is_open || cluster.is_empty_start_accepted {
+            "so the cluster started empty. If you expected data, restore a backup".to_owned()
+        } else {
+            format!(
+                "so the cluster serves no clients. Set spec.restore, or recreate the KvCluster on \
+                 the right volumes. If the cluster is new, or to accept the data loss, run: \
+                 kubectl annotate kvcluster {name} --namespace {namespace} --overwrite \
+                 {ACCEPT_DATA_LOSS}={}",
+                cluster.loss_of_all_data()
+            )
+        };
+        let message =
+            format!("the PVCs of cluster {id} already existed but held no data, {remedy}");
+        Some(ConditionState::yes(reason::EMPTY_VOLUMES, message))
+    }
+
+    /// Warns of a manifest that would not recover the cluster from its own backups.
+    pub(super) fn describe_other_restore_location(&self) -> Option<String> {
+        let cluster = self.view.cluster;
+        let is_for_recovery = cluster.spec.restore.as_ref()?.if_exists == Some(true);
+        (is_for_recovery && cluster.restores_latest_elsewhere()).then(|| {
+            "spec.restore.location differs from spec.backup.location, so this manifest cannot \
+             recover the cluster; remove spec.restore.location and the other storage fields there"
+                .to_owned()
         })
     }
 
@@ -41,9 +80,10 @@ impl Reporter<'_> {
             .pods_with_volume()
             .filter(|it| self.view.observed.is_unreachable(it));
         let unread: Vec<&str> = unread.map(String::as_str).collect();
-        (self.view.document.is_none() && self.has_adopted_id() && !unread.is_empty()).then(|| {
-            format!("waiting for {} to recover the ring from the volumes", unread.join(", "))
-        })
+        (self.view.document.is_none() && self.view.cluster.has_adopted_id() && !unread.is_empty())
+            .then(|| {
+                format!("waiting for {} to recover the ring from the volumes", unread.join(", "))
+            })
     }
 
     /// Describes volumes that keep a new cluster from starting because they have another ID.
@@ -76,16 +116,6 @@ impl Reporter<'_> {
         let labeled = pvcs.filter_map(|pvc| pvc.cluster_id.as_ref()?.parse().ok());
         let ids = if reported.is_empty() { labeled.collect() } else { reported };
         if ids.contains(&self.view.cluster.id) { BTreeSet::new() } else { ids }
-    }
-
-    /// Whether the ID comes from existing PVCs. A new ID is the KvCluster's UID.
-    fn has_adopted_id(&self) -> bool {
-        self.view
-            .cluster
-            .uid
-            .replace('-', "")
-            .parse()
-            .is_ok_and(|own: ClusterId| own != self.view.cluster.id)
     }
 }
 

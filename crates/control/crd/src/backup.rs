@@ -77,7 +77,7 @@ impl Backup {
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
     /// The ID of a backup or restore point, as `ringkv backup list` shows it, or `latest` for the
-    /// newest backup.
+    /// newest of either, unless that is unclear.
     #[serde(default = "defaults::id")]
     #[schemars(length(max = 128))]
     pub id: String,

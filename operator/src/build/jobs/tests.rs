@@ -75,7 +75,6 @@ fn a_restore_only_reads_its_volume() {
         "--url=http://[fd00::7]:5000",
         "--timeout-seconds=21600",
         "--result-file=/dev/termination-log",
-        "--id=latest",
     ];
     assert_eq!(pod["containers"][0]["args"], json!(args));
     let mount = json!({ "name": "backups", "mountPath": "/backups", "readOnly": true });
@@ -127,10 +126,10 @@ fn newer_options_are_passed_only_on_request() {
         let section = json!({ "location": "/", "ifExists": is_set, "databases": databases });
         restore_options(&serde_json::from_value(section).unwrap()).join(" ")
     };
-    assert_eq!(options(false, json!([])), "--id=latest");
+    assert_eq!(options(false, json!([])), "");
     assert_eq!(
         options(true, json!([{ "source": 1 }, { "source": 3, "target": 0 }])),
-        "--id=latest --if-exists --db=1:1 --db=3:0"
+        "--if-exists --db=1:1 --db=3:0"
     );
 }
 
@@ -138,8 +137,10 @@ fn newer_options_are_passed_only_on_request() {
 fn the_colocation_of_the_backup_is_required_unless_the_spec_has_its_own() {
     for databases in [json!(null), json!([]), json!([2])] {
         let spec = json!({ "colocatedDatabases": databases, "restore": { "location": "/" } });
-        let is_required = restore_job(&spec).to_string().contains("RINGKV_REQUIRE_COLOCATION");
-        assert_eq!(is_required, databases.is_null());
+        let job = restore_job(&spec);
+        let value = databases.is_null().to_string();
+        let variable = json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": value });
+        assert_eq!(job["spec"]["template"]["spec"]["containers"][0]["env"][0], variable);
     }
 }
 
@@ -196,16 +197,21 @@ fn the_archiver_and_the_backups_meet_on_the_node_of_their_volume() {
 }
 
 #[test]
-fn a_restore_that_may_need_a_point_gets_scratch_space() {
+fn a_restore_gets_scratch_space() {
     for (section, option, kind) in [
-        (json!({ "location": "/", "at": "latest" }), "--at=latest", "emptyDir"),
-        (json!({ "location": "/", "id": "one", "scratchSize": "1Gi" }), "--id=one", "ephemeral"),
+        (json!({ "location": "/", "at": "latest" }), Some("--at=latest"), "emptyDir"),
+        (json!({ "location": "/" }), None, "emptyDir"),
+        (
+            json!({ "location": "/", "id": "one", "scratchSize": "1Gi" }),
+            Some("--id=one"),
+            "ephemeral",
+        ),
     ] {
         let job = restore_job(&json!({ "restore": section }));
         let pod = &job["spec"]["template"]["spec"];
         let container = &pod["containers"][0];
         let last = |list: &Value| list.as_array().unwrap().last().unwrap().clone();
-        assert_eq!(container["args"].as_array().unwrap()[5..], [json!(option)]);
+        assert_eq!(container["args"][5].as_str(), option);
         assert!(last(&pod["volumes"])[kind].is_object(), "{pod}");
         assert_eq!(last(&container["volumeMounts"])["mountPath"], "/scratch");
         assert_eq!(last(&container["env"]), json!({ "name": "TMPDIR", "value": "/scratch" }));

@@ -1,11 +1,14 @@
 //! Pure. Tests of the restore's steps and conditions.
 
+mod check;
+
 use crd::ConditionType::{self, Ready, Stalled};
+use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 use serde_json::json;
 
 use super::*;
-use crate::observed::JobPod;
+use crate::observed::{JobPod, SPEC_HASH};
 use crate::status::Pending;
 use crate::tests::{Case, at, failed_job, job, stable_cluster, succeeded_job};
 

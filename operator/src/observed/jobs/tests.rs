@@ -50,6 +50,15 @@ fn a_success_has_its_result_as_long_as_the_pod_exists() {
 }
 
 #[test]
+fn a_result_that_was_cut_is_reported() {
+    for (message, is_reported) in [(r#"{"id": "b1", "warni"#, true), (r#"{"id": "b1"}"#, false)] {
+        let state = state_of(Some(("Complete", "")), &[exited(0, message)]);
+        let JobState::Succeeded(success) = state else { panic!("{state:?}") };
+        assert_eq!(success.warning.is_some_and(|it| it.contains("unreadable")), is_reported);
+    }
+}
+
+#[test]
 fn a_failure_has_the_error_of_the_last_attempt() {
     let denied = exited(1, r#"{"error": "access denied"}"#);
     let killed = json!({ "terminated": { "exitCode": 137, "reason": "OOMKilled" } });
