@@ -1,4 +1,4 @@
-//! Shell. Runs the pod of a backup Job to completion.
+//! Shell. Runs the pod of a backup Job, or of the check for earlier backups, to completion.
 
 use std::fs;
 

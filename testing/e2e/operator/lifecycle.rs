@@ -55,7 +55,7 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
         while pod.wait_is_live().await {}
     } else if let Some(pvc_uid) = pvc_uid {
         shard::run(pod, &pvc_uid).await?;
-    } else if component(&pod.object) == "backup" {
+    } else if matches!(component(&pod.object), "backup" | "restore") {
         job::run(pod).await?;
     } else if component(&pod.object) == "archiver" {
         // Only the sweep has one, and its routers serve no data to archive.

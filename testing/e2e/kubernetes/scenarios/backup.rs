@@ -95,6 +95,8 @@ fn an_unfinished_restore_outlives_its_kvcluster() -> anyhow::Result<()> {
             ensure!(namespace.kubectl.list(&["pods"])?.is_empty(), "some are left");
             Ok(())
         })?;
+        // A check of this location must not take the place of the restore.
+        plain["backup"] = every_minute(&spec["restore"]);
         let cluster = Cluster::apply(namespace, "demo", &plain)?;
         require_held_back(&cluster, "RestoreFailed", "spec.restore is not set")
     })
@@ -115,15 +117,17 @@ fn back_up(
     secrets::apply(&namespace.kubectl, "backup-key", [("key", ENCRYPTION_KEY)])?;
     let mut spec = small(2);
     spec["auth"] = json!({ "existingSecret": "password" });
-    spec["backup"] = every_minute(storage);
-    spec["backup"]["suspend"] = json!(true);
+    // A new cluster would not start with storage that it cannot read.
     let cluster = Cluster::start(namespace, "demo", &spec)?;
+    let mut backup = every_minute(storage);
+    backup["suspend"] = json!(true);
+    cluster.patch_spec(&json!({ "backup": backup }))?;
     cluster.with_client(async |client| {
         client.require(&format!("AUTH {PASSWORD}"), "OK").await?;
         contents::write(client, data).await
     })?;
 
-    namespace.kubectl.run(&["create", "job", "by-hand", "--from=cronjob/demo-backup"])?;
+    jobs::start_backup(&cluster, "by-hand")?;
     let has_failed = |it: &Value| has_reason(it, "BackedUp", "BackupFailed");
     let failed = cluster.wait("the backup fails", SETTLE_TIMEOUT, has_failed)?;
     require_message(&failed, "BackedUp", "credentials")?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::drain::node_of;
 use super::{replication, small};
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::{nodes, operator, wait};
 
@@ -32,7 +32,7 @@ fn the_status_names_the_cure_for_volumes_with_another_id() -> anyhow::Result<()>
 }
 
 #[test]
-fn pvcs_without_their_contents_cause_a_warning() -> anyhow::Result<()> {
+fn pvcs_without_their_contents_wait_for_consent() -> anyhow::Result<()> {
     scenario("empty-pvcs", |namespace| {
         let labels = json!({ "ringkv.dev/cluster": "demo", "ringkv.dev/cluster-id": OTHER_ID });
         let resources = json!({ "requests": { "storage": "256Mi" } });
@@ -42,7 +42,19 @@ fn pvcs_without_their_contents_cause_a_warning() -> anyhow::Result<()> {
             "metadata": { "name": "data-demo-0", "labels": labels },
             "spec": { "accessModes": ["ReadWriteOnce"], "resources": resources },
         }))?;
-        let cluster = Cluster::start(namespace, "demo", &small(1))?;
+        let cluster = Cluster::apply(namespace, "demo", &small(1))?;
+        let is_closed = |it: &Value| has_reason(it, "Available", "DataLost");
+        let closed = cluster.wait("the cluster reports the loss", SETTLE_TIMEOUT, is_closed)?;
+        let replies =
+            wait::until("a router replies", SETTLE_TIMEOUT, || cluster.redis(&["GET a"]))?;
+        ensure!(replies[0].starts_with("-LOADING"), "{replies:?}");
+
+        let message = condition(&closed, "Available").and_then(|it| it["message"].as_str());
+        let advice = message.and_then(|it| it.split_once("run: kubectl ")).context("no advice")?;
+        cluster.kubectl.run(&Vec::from_iter(advice.1.split(' ')))?;
+        wait::until("the router serves clients", SETTLE_TIMEOUT, || {
+            cluster.require_replies(&[("SET a 1", "OK")])
+        })?;
         cluster.wait_condition("StartedEmpty", "True", SETTLE_TIMEOUT)?;
         cluster.wait_warning("EmptyVolumes")
     })

@@ -54,6 +54,12 @@ impl Installation {
         }
         this.bench.create(CLUSTER, &profile.spec()).await?;
         this.wait_healthy().await.inspect_err(|_| this.bench.diagnose())?;
+        // Drills must not find it among the cluster's objects.
+        until("the check for earlier backups is gone", async || {
+            ensure!(this.pods(&["restore"]).await?.is_empty(), "it still has a pod");
+            Ok(())
+        })
+        .await?;
         this.hand_out_credentials().await?;
         this.wait_serving().await?;
         Ok(this)

@@ -1,11 +1,11 @@
-//! Shell. One manifest starts a cluster and recovers it, and neither a quota nor a dead node keeps
-//! later backups from running.
+//! Shell. One manifest starts a cluster and recovers it, no manifest starts it over its own
+//! backups, and neither a quota nor a dead node keeps later backups from running.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::require_message;
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
 use crate::harness::namespace::{Namespace, exclusive_scenario, scenario};
 use crate::harness::{nodes, wait};
 use crate::scenarios::small;
@@ -36,6 +36,44 @@ fn a_cluster_starts_empty_at_first_and_later_comes_back_with_its_databases() -> 
         let colocated = &resource["status"]["ring"]["colocated_databases"];
         ensure!(*colocated == json!([1]), "the colocated databases are {colocated}");
         wait_replies(&cluster, &[("GET a", "(nil)"), ("SELECT 1", "OK"), ("GET a", "three")])
+    })
+}
+
+#[test]
+fn a_new_cluster_does_not_start_over_its_own_backups() -> anyhow::Result<()> {
+    scenario("own-backups", |namespace| {
+        let mut spec = spec_with_backup_volume(namespace)?;
+        spec["pvcRetentionPolicy"] = json!({ "whenDeleted": "Delete" });
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        wait_replies(&cluster, &[("SET a saved", "OK")])?;
+        start_backup(&cluster, "first")?;
+        wait_reason(&cluster, "BackedUp", "BackupSucceeded")?;
+        let recreate = || {
+            cluster.delete()?;
+            cluster.wait_pvcs(0..0)?;
+            Cluster::apply(namespace, "demo", &spec)?;
+            wait_blocked(&cluster, "set spec.restore;")
+        };
+
+        recreate()?;
+        let elsewhere = json!({ "location": "/old", "volumeClaim": "saved", "ifExists": true });
+        cluster.patch_spec(&json!({ "restore": elsewhere }))?;
+        wait_blocked(&cluster, "remove spec.restore.location")?;
+        cluster.patch_spec(&json!({ "restore": { "location": null, "volumeClaim": null } }))?;
+        wait_reason(&cluster, "Restored", "RestoreSucceeded")?;
+        wait_replies(&cluster, &[("GET a", "saved")])?;
+
+        recreate()?;
+        cluster.patch_spec(&json!({ "backup": { "location": "/other" } }))?;
+        let started = cluster.wait_settled(1)?;
+        for kind in ["Restored", "StartedEmpty"] {
+            ensure!(condition(&started, kind).is_none(), "{}", started["status"]["conditions"]);
+        }
+        wait_replies(&cluster, &[("GET a", "(nil)")])?;
+
+        cluster.patch_spec(&json!({ "restore": elsewhere }))?;
+        let warns = |it: &Value| require_message(it, "Degraded", "location differs").is_ok();
+        cluster.wait("the status warns of the two locations", SETTLE_TIMEOUT, warns).map(drop)
     })
 }
 
@@ -141,7 +179,7 @@ fn cron_job(cluster: &Cluster) -> anyhow::Result<Value> {
     wait::until("the CronJob exists", SETTLE_TIMEOUT, get)
 }
 
-fn start_backup(cluster: &Cluster, job: &str) -> anyhow::Result<()> {
+pub(super) fn start_backup(cluster: &Cluster, job: &str) -> anyhow::Result<()> {
     cron_job(cluster)?;
     cluster.kubectl.run(&["create", "job", job, "--from=cronjob/demo-backup"]).map(drop)
 }
@@ -149,6 +187,17 @@ fn start_backup(cluster: &Cluster, job: &str) -> anyhow::Result<()> {
 fn wait_reason(cluster: &Cluster, kind: &str, reason: &str) -> anyhow::Result<Value> {
     let what = format!("{kind} has the reason {reason}");
     cluster.wait(&what, SETTLE_TIMEOUT, |it| has_reason(it, kind, reason))
+}
+
+/// Waits until the check has failed, and the status names `remedy`. No client may be served.
+fn wait_blocked(cluster: &Cluster, remedy: &str) -> anyhow::Result<()> {
+    cluster.wait("the cluster is blocked", SETTLE_TIMEOUT, |it| {
+        has_reason(it, "Available", "RestoreBlocked")
+            && require_message(it, "Available", remedy).is_ok()
+    })?;
+    let replies = wait::until("a router replies", SETTLE_TIMEOUT, || cluster.redis(&["GET a"]))?;
+    ensure!(replies[0].starts_with("-LOADING"), "{replies:?}");
+    Ok(())
 }
 
 /// The router learns a little later than the status that the restore has ended.

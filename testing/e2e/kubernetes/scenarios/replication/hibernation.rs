@@ -23,9 +23,10 @@ fn a_cluster_hibernates_during_a_rebalance_and_wakes_with_its_data() -> anyhow::
         let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
         spec["tls"] = json!({});
         spec["rebalance"] = json!({ "maxBytesPerSecond": 4_096 });
-        // The schedule is not due during the test, so the volume need not exist.
-        spec["backup"] = json!({ "location": "/", "volumeClaim": "none", "schedule": "@yearly" });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
+        // The cluster is not new and the schedule is not due, so the volume need not exist.
+        let backup = json!({ "location": "/", "volumeClaim": "none", "schedule": "@yearly" });
+        cluster.patch_spec(&json!({ "backup": backup }))?;
         cluster.wait_routers()?;
         let before = cluster.wait_tls("Required")?;
         let mut load = Load::start_round(&cluster, LOAD, 1, Some(&cluster.client_ca()?))?;

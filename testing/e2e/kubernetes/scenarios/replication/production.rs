@@ -3,6 +3,7 @@
 mod checks;
 mod copy;
 mod example;
+mod full_database;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -48,13 +48,17 @@ impl Example {
         Ok(Some(Self { resource, garage, _priority_class: undo }))
     }
 
+    pub(super) fn spec(&self) -> &Value {
+        &self.resource["spec"]
+    }
+
     /// Creates the Secrets and the KvCluster. `changes` replaces top-level fields of its spec.
     pub(super) fn apply(&self, namespace: &Namespace, changes: &Value) -> anyhow::Result<Cluster> {
         let kubectl = &namespace.kubectl;
         secrets::apply(kubectl, "orders-users", [("users", USERS)])?;
         secrets::apply(kubectl, "s3", self.garage.environment())?;
         secrets::apply(kubectl, "backup-key", [("key", ENCRYPTION_KEY)])?;
-        let mut spec = self.resource["spec"].clone();
+        let mut spec = self.spec().clone();
         for (field, value) in changes.as_object().into_iter().flatten() {
             spec[field] = value.clone();
         }
