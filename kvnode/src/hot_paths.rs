@@ -59,6 +59,7 @@ impl BenchShard {
         let identity = Identity { cluster: ClusterId(1), shard };
         let limits = ExecutorLimits {
             documents: None,
+            closed: router_protocol::settings::Closed::NONE,
             max_value_bytes: 1 << 24,
             max_reply_bytes: 1 << 24,
             max_pending_bytes: 1 << 26,

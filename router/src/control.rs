@@ -79,7 +79,7 @@ pub(crate) async fn run(
                 .busy_at
                 .retain(|address, _| table.shards.iter().any(|it| it.address == *address));
             table.busy_at.clone_from(&inputs.busy_at);
-            inputs.watch(&table, &sender, &config, &metrics);
+            inputs.watch(&table, &sender, &config, &metrics, &tables);
             if **tables.borrow() != table {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
                 tracing::debug!(ring_epoch, ranges, "routing table changed");
@@ -226,6 +226,7 @@ impl Inputs {
         sender: &mpsc::Sender<Update>,
         config: &Arc<Config>,
         metrics: &Arc<Metrics>,
+        tables: &watch::Sender<Arc<Table>>,
     ) {
         self.watchers.retain(|(shard, _)| table.shards.contains(shard));
         for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {
@@ -239,6 +240,7 @@ impl Inputs {
                     sender.clone(),
                     config,
                     Arc::clone(metrics),
+                    tables.subscribe(),
                 );
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }

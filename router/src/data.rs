@@ -85,7 +85,7 @@ impl DataThread {
             thread,
             rename::spawn,
             function_store::spawn,
-            client_task::call_marker,
+            client_task::call_in,
             dispatch::deliver,
         );
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;

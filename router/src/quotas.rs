@@ -31,6 +31,16 @@ pub(crate) fn full_databases(limits: &DatabaseLimits, shards: &Statistics) -> Ve
     limits.iter().filter_map(if_full).collect()
 }
 
+/// How much a database may grow before it refuses writes, if it has a limit.
+pub(crate) fn free_bytes(
+    database: u8,
+    limits: &DatabaseLimits,
+    shards: &Statistics,
+) -> Option<u64> {
+    let (_, max_bytes) = limits.iter().find(|(limited, _)| *limited == database)?;
+    Some(max_bytes.saturating_sub(size(database, shards.values()).permanent_bytes))
+}
+
 /// The key counts stand in for a shard that has not measured the database yet.
 fn size<'a>(database: u8, shards: impl Iterator<Item = &'a ShardStatistics>) -> DatabaseSize {
     let sizes = shards.map(|shard| {

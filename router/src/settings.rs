@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32};
 
 use parking_lot::Mutex;
 use resp::redis::DATABASES;
 use ring::{DatabaseSet, RingDocument};
 use router_protocol::settings::legacy::may_have_key;
-use router_protocol::settings::{DOCUMENTS, Record, SLOW_THRESHOLD, STANDALONE, Setting, Values};
+use router_protocol::settings::{
+    Closed, DOCUMENTS, Record, SLOW_THRESHOLD, STANDALONE, Setting, Values,
+};
 use tokio::sync::Notify;
 
 use crate::routing::table::{Owner, Table};
@@ -19,6 +21,8 @@ pub(crate) struct Settings {
     state: Mutex<State>,
     /// The bits of the databases that have the JSON commands.
     documents: AtomicU16,
+    /// The bits of the databases that are closed to reads, above those that are closed to writes.
+    closed: AtomicU32,
     slow_threshold_micros: AtomicI64,
     /// The router's option, which applies while the cluster has no threshold.
     own_slow_threshold_micros: i64,
@@ -46,6 +50,7 @@ impl Settings {
         Self {
             state: Mutex::default(),
             documents: AtomicU16::new(0),
+            closed: AtomicU32::new(0),
             slow_threshold_micros: own_slow_threshold_micros.into(),
             own_slow_threshold_micros,
             is_known: AtomicBool::new(false),
@@ -71,6 +76,14 @@ impl Settings {
     #[inline]
     pub(crate) fn documents(&self) -> DatabaseSet {
         DatabaseSet::from_bits(self.documents.load(Relaxed))
+    }
+
+    /// The databases that a restore or an import is filling.
+    #[inline]
+    pub(crate) fn closed(&self) -> Closed {
+        let bits = self.closed.load(Relaxed);
+        let [to_writes, to_reads] = [bits, bits >> 16].map(|it| DatabaseSet::from_bits(it as u16));
+        Closed { to_writes, to_reads }
     }
 
     #[inline]
@@ -117,6 +130,8 @@ impl Settings {
         change(&mut state.record);
         let documents = (0..DATABASES).filter(|it| state.get(&DOCUMENTS, *it) != DOCUMENTS.off);
         self.documents.store(DatabaseSet::from_iter(documents).bits(), Relaxed);
+        let Closed { to_writes, to_reads } = state.record.closed();
+        self.closed.store(u32::from(to_reads.bits()) << 16 | u32::from(to_writes.bits()), Relaxed);
         let micros = Some(state.get(&SLOW_THRESHOLD, 0)).filter(|it| *it != SLOW_THRESHOLD.off);
         self.slow_threshold_micros.store(micros.unwrap_or(self.own_slow_threshold_micros), Relaxed);
     }

@@ -314,6 +314,11 @@ impl Quotas {
         self.databases.retain(|_, it| now < it.confirmed_at + MAX_UNCONFIRMED_TIME);
     }
 
+    /// Forgets the limits of these databases, until a poll reports them again.
+    pub(crate) fn remove(&mut self, databases: ring::DatabaseSet) {
+        self.databases.retain(|database, _| !databases.contains(*database));
+    }
+
     /// The sizes that have been measured.
     pub(crate) fn sizes(&self) -> BTreeMap<u8, DatabaseSize> {
         let measured = self.databases.iter().filter(|(_, it)| it.measured.is_some());

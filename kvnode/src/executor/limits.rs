@@ -5,6 +5,7 @@ use std::time::Duration;
 use commands::{CommandError, Session};
 use resp::redis::Reply;
 use ring::DatabaseSet;
+use router_protocol::settings::Closed;
 
 use crate::Config;
 
@@ -30,6 +31,8 @@ pub(crate) struct ExecutorLimits {
     /// The databases that have the JSON commands, if those are neither all nor none. A request's
     /// header speaks only for its own database, and a script can select another.
     pub(crate) documents: Option<DatabaseSet>,
+    /// The databases that a restore or an import is filling.
+    pub(crate) closed: Closed,
 }
 
 impl ExecutorLimits {
@@ -46,6 +49,7 @@ impl ExecutorLimits {
             max_atomic_bytes: MAX_ATOMIC_BYTES.min(max_working_bytes / 8 * 5).max(one_value_bytes),
             max_transaction_time: config.script_time_max,
             documents: None,
+            closed: Closed::NONE,
         }
     }
 
@@ -66,6 +70,7 @@ impl ExecutorLimits {
     pub(crate) const fn per_request(&self) -> runner::Limits {
         runner::Limits {
             documents: DatabaseSet::ALL,
+            closed: Closed::NONE,
             allows_prefix: true,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
@@ -83,8 +88,10 @@ impl ExecutorLimits {
             _ if session.has_documents() => DatabaseSet::ALL,
             _ => DatabaseSet::EMPTY,
         };
+        let is_bulk = || session.header.as_ref().is_some_and(|header| header.context.is_bulk);
         runner::Limits {
             documents,
+            closed: if self.closed.is_any() && is_bulk() { Closed::NONE } else { self.closed },
             max_reply_bytes: self.max_reply_bytes.min(session.max_reply_bytes),
             ..self.per_request()
         }

@@ -40,7 +40,15 @@ impl Executor {
                 DatabaseSize::of(n_bytes, stats.eviction.policies.contains_key(&database))
             };
             self.data.quotas.update(&quotas, counted, since_boot());
+            self.suspend_quotas();
             self.resume_quota_scan();
+        }
+    }
+
+    /// Lifts the limits of the closed databases, because a source may hold more than its limit.
+    pub(super) fn suspend_quotas(&mut self) {
+        if !planted::is(planted::Bug::LimitRefusesRestore) {
+            self.data.quotas.remove(self.limits.closed.to_writes);
         }
     }
 

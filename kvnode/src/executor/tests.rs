@@ -52,6 +52,7 @@ use semantics::show;
 const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {
     documents: None,
+    closed: router_protocol::settings::Closed::NONE,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,

@@ -22,6 +22,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long even a busy shard may stay silent, since the connection may be broken all the same.
 const MAX_BUSY_TIME: Duration = Duration::from_secs(300);
 
+type Tables = tokio::sync::watch::Receiver<Arc<crate::routing::table::Table>>;
+
 /// A timeout that does not run while the shard is working on a long command. The shard's data
 /// thread cannot say so, but its admin API can.
 struct ShardTimeout<'a> {
@@ -83,6 +85,7 @@ pub(super) async fn watch(
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
     metrics: Arc<Metrics>,
+    tables: Tables,
 ) {
     let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
     let shard_timeout = ShardTimeout {
@@ -94,7 +97,7 @@ pub(super) async fn watch(
     };
     while !updates.is_closed() {
         let mut has_view = false;
-        let end = follow(&dialer, &shard_timeout, &cluster, &metrics, &mut has_view).await;
+        let end = follow(&dialer, &shard_timeout, &cluster, &metrics, &tables, &mut has_view).await;
         if has_view {
             dialer.reset();
         }
@@ -116,6 +119,7 @@ async fn follow(
     shard_timeout: &ShardTimeout<'_>,
     cluster: &str,
     metrics: &Metrics,
+    tables: &Tables,
     has_view: &mut bool,
 ) -> io::Result<()> {
     let ShardTimeout { shard, updates, config, .. } = *shard_timeout;
@@ -124,11 +128,13 @@ async fn follow(
     let mut known = Revision::default();
     let mut request = shard_api::view::watch(0);
     loop {
-        let quotas = quotas::for_shard(
+        let mut quotas = quotas::for_shard(
             &shard.name,
             &config.options.max_database_bytes,
             &metrics.statistics(),
         );
+        // A backup may hold more than the limits allow.
+        quotas.retain(|_| !tables.borrow().is_restoring);
         let poll = quota::attach(&request, &quotas);
         // The shard replies within a second even if nothing has changed.
         let reply = shard_timeout.run(connection.call(&poll)).await?;

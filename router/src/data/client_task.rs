@@ -23,7 +23,7 @@ use crate::data::client::{Client, ClientState, Disconnected, Sink, SubmittedPipe
 use crate::data::client_slot::ClientSlot;
 use crate::data::dispatch::DispatchContext;
 use crate::data::thread::Thread;
-use crate::data::worker::{MarkerReply, Worker};
+use crate::data::worker::{CallReply, Worker};
 use crate::peers::Parcel;
 use crate::user_clients::UserPermit;
 
@@ -139,9 +139,14 @@ pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) 
 }
 
 /// Executes a command in the marker database. An error is the text of a reply.
-pub(crate) fn call_marker(command: Command, worker: &Rc<Worker>) -> MarkerReply<'_> {
+pub(crate) fn call_marker(command: Command, worker: &Rc<Worker>) -> CallReply<'_> {
+    call_in(MARKER_DATABASE, command, worker)
+}
+
+/// Like [`call_marker`], in any database.
+pub(crate) fn call_in(database: u8, command: Command, worker: &Rc<Worker>) -> CallReply<'_> {
     Box::pin(async move {
-        let reply = submit(MARKER_DATABASE, command, worker).await;
+        let reply = submit(database, command, worker).await;
         match reply.and_then(|reply| Value::parse(&reply).ok()) {
             Some(Value::Error(text)) => Err(String::from_utf8_lossy(&text).into_owned()),
             Some(value) => Ok(value),

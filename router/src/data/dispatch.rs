@@ -39,6 +39,7 @@ mod order;
 mod plan;
 mod pubsub;
 mod refusal;
+mod reopening;
 mod scripts;
 mod send;
 mod spanning;
@@ -188,6 +189,11 @@ impl ClientState {
             }
             Route::Gather(spec) => {
                 (spec.id, planner(&self.thread, hash).gather(spec, command, &ctx.worker.table()))
+            }
+            Route::Walk(id @ (Id::FlushAll | Id::FlushDb), _)
+                if let Some(reply) = self.plan_reopening(id, &command, ctx) =>
+            {
+                (id, Work::task(Action::Deferred(reply)))
             }
             Route::Walk(id, walk) => (id, Work::Walk(walk)),
         };
@@ -377,6 +383,7 @@ impl ClientState {
             is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
             is_no_loop: tracking.is_some_and(|tracking| tracking.is_no_loop),
             is_tracked: tracking.is_some_and(|tracking| tracking.is_caching),
+            is_bulk: self.connection.is_pipeline(),
         };
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let is_clients = self.session.database() < DATABASES;

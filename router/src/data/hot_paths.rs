@@ -69,7 +69,7 @@ impl Relay {
             Thread::new(0, config, router, clock, scripts),
             crate::data::rename::spawn,
             crate::data::function_store::spawn,
-            crate::data::client_task::call_marker,
+            crate::data::client_task::call_in,
             crate::data::dispatch::deliver,
         );
         let tasks = LocalSet::new();

@@ -86,7 +86,7 @@ async fn list(worker: &Rc<Worker>) -> CommandResult {
 }
 
 /// Replies once every shard has stored the change, and the routers that respond have applied it.
-async fn set(target: Target, value: i64, worker: &Rc<Worker>) -> CommandResult {
+pub(super) async fn set(target: Target, value: i64, worker: &Rc<Worker>) -> CommandResult {
     wait_until_known(worker).await?;
     // Another thread may have had its first table earlier.
     let document = worker.table().document.clone().ok_or(UNKNOWN)?;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::future::join;
 use ring::{KeyHash, Point};
 use router_protocol::RequestContext;
+use router_protocol::settings::Closed;
 use runner::{Body, Hints, Limits, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::RecordKey;
@@ -130,11 +131,14 @@ impl Transactions {
     pub(crate) fn request(&self, context: RequestContext, hash: KeyHash, body: Body) -> Request {
         let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
         let documents = self.thread.router.settings.documents();
-        let mut request = Request::new(context, hash, body, Limits { documents, ..limits });
+        let filled = self.thread.router.settings.closed();
+        let closed = if context.is_bulk { Closed::NONE } else { filled };
+        let mut request = Request::new(context, hash, body, Limits { documents, closed, ..limits });
         let size_limits = &self.thread.config.options.max_database_bytes;
-        if !size_limits.is_empty() {
+        if !size_limits.is_empty() && !self.thread.is_restoring.get() {
             let shards = self.thread.router.metrics.statistics();
             request.full_databases = crate::quotas::full_databases(size_limits, &shards);
+            request.full_databases.retain(|full| !filled.to_writes.contains(full.database));
         }
         request
     }

@@ -44,16 +44,16 @@ pub(crate) struct ResolvedOwner {
 pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
 /// Likewise starts a FUNCTION command, or without one a read of the catalog of functions.
 pub(crate) type SpawnCatalogTask = fn(Option<(Command, RequestContext)>, Destination, Rc<Worker>);
-/// Likewise executes a command in the marker database.
-pub(crate) type CallMarker = fn(Command, &Rc<Worker>) -> MarkerReply<'_>;
-pub(crate) type MarkerReply<'a> = LocalBoxFuture<'a, Result<Value, String>>;
+/// Likewise executes a command in a database.
+pub(crate) type CallIn = fn(u8, Command, &Rc<Worker>) -> CallReply<'_>;
+pub(crate) type CallReply<'a> = LocalBoxFuture<'a, Result<Value, String>>;
 
 /// The clients, shard connections and routing table of one data thread.
 pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     pub(crate) spawn_rename: SpawnRename,
     pub(crate) spawn_catalog_task: SpawnCatalogTask,
-    pub(crate) call_marker: CallMarker,
+    pub(crate) call_in: CallIn,
     pub(crate) messaging: Rc<Messaging>,
     pub(crate) monitors: Rc<Monitors>,
     pub(crate) transactions: Rc<Transactions>,
@@ -73,7 +73,7 @@ impl Worker {
         thread: Thread,
         spawn_rename: SpawnRename,
         spawn_catalog_task: SpawnCatalogTask,
-        call_marker: CallMarker,
+        call_in: CallIn,
         deliver: Deliver,
     ) -> Rc<Self> {
         let thread = Rc::new(thread);
@@ -84,7 +84,7 @@ impl Worker {
             thread,
             spawn_rename,
             spawn_catalog_task,
-            call_marker,
+            call_in,
             table: RefCell::default(),
             upstreams: RefCell::default(),
             retired: RefCell::default(),
@@ -336,13 +336,13 @@ impl Worker {
             syncs_writes: table.replication.syncs_writes,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
-            extra_fields: self.extra_info_fields(&totals),
+            extra_fields: self.extra_info_fields(&totals, database),
             ..ServerInfo::default()
         }
     }
 
     /// The fields of INFO that only routers have, by section.
-    fn extra_info_fields(&self, totals: &Totals) -> Vec<(&'static str, InfoFields)> {
+    fn extra_info_fields(&self, totals: &Totals, database: u8) -> Vec<(&'static str, InfoFields)> {
         let table = self.table.borrow();
         let router = &self.thread.router;
         let metrics = &router.metrics;
@@ -371,7 +371,15 @@ impl Worker {
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
             ("ringkv_transactions_enabled", "1".to_owned()),
         ];
-        let memory = vec![("mem_clients_normal", router.budget.bytes().to_string())];
+        let mut memory = vec![("mem_clients_normal", router.budget.bytes().to_string())];
+        if let ValueLimit::Fixed(n_bytes) = ValueLimit::of(&self.thread.config) {
+            memory.push(("ringkv_fixed_max_value_bytes", n_bytes.to_string()));
+        }
+        let is_filled = table.is_restoring || router.settings.closed().to_writes.contains(database);
+        let limits = &self.thread.config.options.max_database_bytes;
+        let free = crate::quotas::free_bytes(database, limits, &metrics.statistics());
+        let free = free.filter(|_| !is_filled);
+        memory.extend(free.map(|n_bytes| ("ringkv_database_free_bytes", n_bytes.to_string())));
         vec![
             ("server", server),
             ("clients", clients),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rebalance::ClusterState;
+use ring::DatabaseSet;
 use serde::Deserialize;
 use shard_api::MemoryUsage;
 
@@ -32,6 +33,8 @@ pub(crate) struct Service {
     pub(crate) workloads: Workloads,
     /// The databases that refuse writes, each with its limit in bytes.
     pub(crate) full_databases: Vec<(u8, u64)>,
+    /// The databases that a restore or an import is filling.
+    pub(crate) closed_databases: DatabaseSet,
 }
 
 /// The part of the marker of an import or a restore that the router needs.
@@ -57,6 +60,10 @@ enum State {
 }
 
 impl Marker {
+    pub(crate) const fn is_running_restore(self) -> bool {
+        matches!(self.operation, Operation::Restore) && self.is_unfinished()
+    }
+
     pub(crate) const fn is_unfinished(self) -> bool {
         matches!(self.state, State::Unfinished)
     }
@@ -82,7 +89,9 @@ pub(super) fn problems(facts: &Facts<'_>, known: &[Problem]) -> Vec<Problem> {
         |cause| Problem::new(Kind::NotReady, "The router is not ready.", sentence(cause));
     let mut problems = Vec::from_iter(facts.service.not_ready.as_deref().map(not_ready));
     if !facts.table.is_restoring {
-        problems.extend(facts.service.marker.filter(|it| it.is_unfinished()).map(incomplete));
+        let marker = facts.service.marker.filter(|it| it.is_unfinished());
+        let databases = Some(facts.service.closed_databases).filter(|it| !it.is_empty());
+        problems.extend(databases.map(|it| closed(it, marker)).or_else(|| marker.map(incomplete)));
     } else if known.iter().all(|problem| problem.kind != Kind::Restoring) {
         let summary = "The cluster is being restored from a backup.";
         let remedy = "Commands fail with LOADING until the restore has succeeded.";
@@ -90,6 +99,21 @@ pub(super) fn problems(facts: &Facts<'_>, known: &[Problem]) -> Vec<Problem> {
         problems.push(problem.with_command(facts.describe()));
     }
     problems
+}
+
+/// Only a restore closes databases without a marker.
+fn closed(databases: DatabaseSet, marker: Option<Marker>) -> Problem {
+    let operation = marker.map_or(Operation::Restore, |marker| marker.operation);
+    let mut problem = incomplete(Marker { operation, state: State::Unfinished });
+    let (command, giving_up) = match operation {
+        Operation::Import => ("import", "`ringkv import --abandon`"),
+        Operation::Restore => ("restore", "FLUSHDB in each"),
+    };
+    problem.remedy = format!(
+        "These databases are closed, and answer LOADING: {databases}. If `ringkv {command}` is no \
+         longer running, run the same command again, or give up with {giving_up}."
+    );
+    problem
 }
 
 fn incomplete(marker: Marker) -> Problem {

@@ -30,6 +30,7 @@ pub(super) fn routes() -> Routes {
         .route(Method::POST, "/balance", Role::Admin, forward)
         .route(Method::POST, "/cancel-balance", Role::Admin, forward)
         .route(Method::POST, "/replication-factor", Role::Admin, forward)
+        .route(Method::POST, "/colocate", Role::Admin, forward)
         .route(Method::POST, "/accept-lost-replicas", Role::Admin, forward)
         .route(Method::POST, "/accept-data-loss", Role::Admin, forward)
         .route(Method::POST, "/hash-tags", Role::Admin, forward)

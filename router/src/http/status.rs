@@ -298,6 +298,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             memory: shard_api::memory_usage(),
             workloads: workloads(api),
             full_databases: full_databases(api),
+            closed_databases: api.0.router.settings.closed().to_writes,
         },
         url: &memory.url,
         uptime: memory.started_at.elapsed(),

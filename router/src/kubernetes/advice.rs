@@ -65,6 +65,7 @@ pub(crate) fn advice(
         }
         "/balance" => balance_command(cluster, ""),
         "/cancel-balance" => balance_command(cluster, rebalance::CANCEL_BALANCE),
+        "/colocate" => patch("colocatedDatabases", "[<N>]"),
         "/hash-tags" => patch("hashTags", "true"),
         _ => scale(request.shards),
     };

@@ -28,6 +28,7 @@ const MAX_BYTES: usize = 1 << 24;
 const BUDGET: Budget = Budget { max_fetched_bytes: MAX_BYTES, max_written_bytes: MAX_BYTES };
 const LIMITS: Limits = Limits {
     documents: ring::DatabaseSet::ALL,
+    closed: router_protocol::settings::Closed::NONE,
     allows_prefix: true,
     max_value_bytes: MAX_BYTES,
     max_reply_bytes: MAX_BYTES,

@@ -3,7 +3,7 @@
 use commands::collection::Work;
 use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Keys, check_key_length, unknown_command_error};
+use resp::commands::{CommandSpec, Id, Keys, Kind, check_key_length, unknown_command_error};
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
@@ -39,6 +39,9 @@ impl<'a> Call<'a> {
         if spec.is_json() && !key.database().is_some_and(|it| limits.documents.contains(it)) {
             return Err(unknown_command_error(command.name(), command.args().skip(1)).into());
         }
+        if limits.closed.is_any() {
+            self.check_open(&limits)?;
+        }
         let mut ctx = Context {
             command,
             key,
@@ -56,6 +59,15 @@ impl<'a> Call<'a> {
             Err(CommandError::Store(error)) if keys.len() == 1 => Err(key.name_in(error).into()),
             _ => result,
         }
+    }
+
+    #[cold]
+    fn check_open(self, limits: &Limits) -> Result<(), CommandError> {
+        self.keys.iter().enumerate().try_for_each(|(index, key)| {
+            let is_copied = self.spec.id == Id::Copy && index == 0;
+            let writes = self.spec.kind == Kind::Write && !is_copied;
+            key.database().map_or(Ok(()), |database| limits.check_open(database, writes))
+        })
     }
 
     /// The room that the command needs on the disk. As in Redis, a script that has begun by

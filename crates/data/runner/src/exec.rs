@@ -94,7 +94,7 @@ pub(crate) fn run_one(
         Id::Ping if command.len() > 2 => Err(spec.arity_error().into()),
         Id::Ping | Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
         Id::Info => Err(INFO_NOT_ANSWERED.into()),
-        Id::Select => select(spec, command, backend),
+        Id::Select => select(spec, command, backend, limits),
         // EXEC has already ended the watch.
         Id::Unwatch => Ok(Reply::Ok),
         _ => backend.run(call, limits),

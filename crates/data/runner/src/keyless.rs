@@ -9,6 +9,7 @@ use resp::commands::{CommandSpec, Id};
 use resp::redis::{NOT_AN_INTEGER, REDIS_VERSION, Reply, parse_database, parse_integer};
 
 use crate::backend::Backend;
+use crate::limits::Limits;
 
 /// The fields of INFO that a script sees, by section.
 const INFO_SECTIONS: [(&str, &[(&str, &str)]); 3] = [
@@ -23,11 +24,15 @@ pub(crate) fn select(
     spec: &CommandSpec,
     command: &Command,
     backend: &mut impl Backend,
+    limits: Limits,
 ) -> Result<Reply, CommandError> {
     if let Some(own) = backend.context().databases {
         spec.check_confinement(command, own.set, backend.hash().database)?;
     }
-    backend.select(parse_database(command.arg(1).unwrap_or_default())?)?;
+    let database = parse_database(command.arg(1).unwrap_or_default())?;
+    // Listings have no keys by which they could be refused.
+    limits.check_open(database, false)?;
+    backend.select(database)?;
     Ok(Reply::Ok)
 }
 

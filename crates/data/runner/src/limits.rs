@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use commands::CommandError;
 use ring::DatabaseSet;
+use router_protocol::settings::Closed;
 
 /// The error for a write that its shard has no room for.
 pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -25,11 +26,19 @@ pub struct Limits {
     pub max_transaction_time: Duration,
     /// The databases in which the JSON commands exist.
     pub documents: DatabaseSet,
+    /// The databases that the request may not use, because they are being filled.
+    pub closed: Closed,
     /// See [`commands::Context::allows_prefix`].
     pub allows_prefix: bool,
 }
 
 impl Limits {
+    /// Aborts the request if it may not read, or write, in this database.
+    #[cold]
+    pub(crate) fn check_open(&self, database: u8, writes: bool) -> Result<(), CommandError> {
+        self.closed.refusal(database, writes).map_or(Ok(()), |text| Err(CommandError::limit(text)))
+    }
+
     /// The memory for elements of collections. An element of the largest size may count three
     /// times: in the head, in a lookup and in the reply.
     #[inline]

@@ -236,7 +236,7 @@ impl<'a, B: Backend> Run<'a, B> {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
-            Id::Select => return select(spec, command, self.backend),
+            Id::Select => return select(spec, command, self.backend, self.limits),
             Id::Info => return Ok(constant_info(command)),
             Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {

@@ -186,7 +186,8 @@ struct_codec!(RequestContext {
     databases,
     is_no_touch,
     is_no_loop,
-    is_tracked
+    is_tracked,
+    is_bulk
 });
 
 impl Codec for PubSubCommand {

@@ -9,6 +9,7 @@ use resp::redis::OwnDatabases;
 /// worker. The router has checked the user's role, and everything else that does not depend on what
 /// a script does. It has no `Default`, so that no hop can replace it by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags of a wire format")]
 pub struct RequestContext {
     /// The database in which the request starts. It may be a reserved one.
     pub database: u8,
@@ -24,6 +25,8 @@ pub struct RequestContext {
     pub is_no_loop: bool,
     /// Whether the client caches the result, so that the keys which it reads must be tracked.
     pub is_tracked: bool,
+    /// Whether the request is part of a `POST /pipeline`, which may use closed databases.
+    pub is_bulk: bool,
 }
 
 impl RequestContext {
@@ -37,6 +40,7 @@ impl RequestContext {
             is_no_touch: false,
             is_no_loop: false,
             is_tracked: false,
+            is_bulk: false,
         }
     }
 

@@ -29,6 +29,7 @@ const DOCUMENTS: u8 = 1;
 const MARKED: u8 = 1 << 1;
 const REPEAT: u8 = 1 << 2;
 const TRACKED: u8 = 1 << 3;
+const BULK: u8 = 1 << 4;
 
 /// Everything that a shard needs to know about a request, apart from its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +104,7 @@ impl Header {
             is_no_touch,
             is_no_loop,
             is_tracked,
+            is_bulk,
         } = self.context;
         let (confinement, databases) = databases.map_or((0, 0), |own| {
             (CONFINED | flag(own.has_private_channels, PRIVATE_CHANNELS), own.set.bits())
@@ -123,7 +125,8 @@ impl Header {
         bytes[33] = flag(self.has_documents, DOCUMENTS)
             | flag(self.is_marked, MARKED)
             | flag(self.is_repeat, REPEAT)
-            | flag(is_tracked, TRACKED);
+            | flag(is_tracked, TRACKED)
+            | flag(is_bulk, BULK);
         bytes
     }
 
@@ -152,6 +155,7 @@ impl Header {
                 is_no_touch: has(NO_TOUCH),
                 is_no_loop: has(NO_LOOP),
                 is_tracked: more_flags & TRACKED != 0,
+                is_bulk: more_flags & BULK != 0,
             },
             point: Point(u128::from_le_bytes(*point.first_chunk()?)),
             is_key_point: has(KEY_POINT),
@@ -200,6 +204,7 @@ mod tests {
             is_no_touch: true,
             is_no_loop: true,
             is_tracked: false,
+            is_bulk: false,
         };
         Header {
             point: Point(9),
@@ -222,7 +227,10 @@ mod tests {
         assert_eq!(other.encode()[1], 0x60);
         let marked = Header { is_repeat: true, ..other }.with_mark(9);
         assert_eq!(marked.encode()[HEADER_BYTES - 1], 0x0e);
-        for header in [full(), marked, Header { has_digests: true, is_independent: true, ..other }]
+        let bulk = Header::new(RequestContext { is_bulk: true, ..anonymous });
+        assert_eq!(bulk.encode()[HEADER_BYTES - 1], 0x10);
+        for header in
+            [full(), marked, bulk, Header { has_digests: true, is_independent: true, ..other }]
         {
             assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
         }

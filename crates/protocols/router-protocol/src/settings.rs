@@ -11,10 +11,12 @@ use resp::redis::{
 };
 use ring::{DatabaseSet, RingDocument};
 
+mod closure;
 pub mod legacy;
 mod record;
 mod values;
 
+pub use closure::{Closed, Closure, Purpose};
 pub use record::Record;
 pub use values::Values;
 
@@ -49,7 +51,7 @@ pub enum Adoption {
     AfterKeys,
 }
 
-/// Every setting.
+/// The settings that backups record, which are all but [`CLOSED`].
 pub static SETTINGS: [&Setting; 4] = [&DOCUMENTS, &NOTIFICATIONS, &SLOW_THRESHOLD, &STANDALONE];
 
 /// 1 if the JSON commands exist, and otherwise 0 (ADR 67).
@@ -113,11 +115,27 @@ pub static STANDALONE: Setting = Setting {
     format: |value| DatabaseSet::from_bits(value as u16).to_string(),
 };
 
+/// The [value](Closure::value) of the restore or import that is filling a database (ADR 79).
+pub static CLOSED: Setting = Setting {
+    name: "closed-for",
+    is_per_database: true,
+    adoption: Adoption::BeforeKeys,
+    off: 0,
+    default: None,
+    parse: |text| match Closure::parse(text) {
+        Some(closure) => Ok(closure.value()),
+        None if text.eq_ignore_ascii_case(b"none") => Ok(0),
+        None => Err("ERR closed-for is set by restores and imports; none opens a database"),
+    },
+    format: |value| Closure::of_value(value).map_or_else(|| "none".to_owned(), |it| it.to_string()),
+};
+
 impl Setting {
     /// Finds the setting of a name such as `json-documents` or `json-documents@3`, ignoring case.
     pub fn named_by(word: &[u8]) -> Option<&'static Self> {
         let name = word.split(|byte| *byte == b'@').next()?;
-        SETTINGS.into_iter().find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
+        let mut all = SETTINGS.into_iter().chain([&CLOSED]);
+        all.find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
     }
 
     /// The value until it is changed.

@@ -34,6 +34,7 @@ pub(crate) fn configure(
     let documents = DatabaseSet::ALL.iter().filter(is_on).collect();
     limits.documents =
         Some(documents).filter(|it| ![DatabaseSet::EMPTY, DatabaseSet::ALL].contains(it));
+    limits.closed = record.closed();
     broker.set_notified_classes(|database| {
         EventClasses(record.get(&NOTIFICATIONS, database).unwrap_or(NOTIFICATIONS.off) as u16)
     })
@@ -65,6 +66,7 @@ impl Executor {
             broker.drop_backlog();
         }
         self.data.stats.settings = merged;
+        self.suspend_quotas();
         self.stop_serving_if_unheard();
         self.publish_view();
     }

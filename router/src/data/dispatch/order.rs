@@ -370,6 +370,10 @@ impl ClientState {
             if self.thread.is_restoring.get() {
                 break Reply::Error(RESTORING.into());
             }
+            let closed = self.thread.router.settings.closed();
+            if let Some(error) = closed.refusal(context.database, false) {
+                break Reply::Error(error.into());
+            }
             let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());
             if blocking.has_waited()
                 && let Some(reply) = clients.poll(id, &ctx.client.waker.borrow())

@@ -1,10 +1,12 @@
 //! Shell. Decides whether a command is failed instead of being sent.
 
+use resp::commands::Id;
 use resp::redis::RESTORING;
 use router_protocol::MARKER_DATABASE;
+use router_protocol::settings::Closed;
 use tokio::time::Instant;
 
-use crate::data::client::{Action, Connection, PipelineEntry};
+use crate::data::client::{Action, Connection, PipelineEntry, Work};
 use crate::data::thread::Thread;
 
 /// The error for a command that must not be sent any more.
@@ -24,6 +26,12 @@ pub(super) fn refusal(
     {
         return Some(RESTORING.to_owned());
     }
+    let closed = thread.router.settings.closed();
+    if closed.is_any()
+        && let Some(error) = refusal_if_closed(entry, closed)
+    {
+        return Some(error);
+    }
     if let Some(error) = connection.refusal() {
         return Some(error.to_owned());
     }
@@ -32,4 +40,15 @@ pub(super) fn refusal(
     let is_over = waited >= entry.timeout(thread.retry_timeout(), connection.is_pipelining())
         || connection.refusal_after(waited).is_some();
     is_over.then(|| wait.reason.error(waited))
+}
+
+/// Refuses whatever starts in a database that cannot be read. The code that runs a command refuses
+/// the rest, because only it knows which keys a script uses, and whether it writes.
+#[cold]
+fn refusal_if_closed(entry: &PipelineEntry, closed: Closed) -> Option<String> {
+    let has_no_database = matches!(entry.work, Work::Task(_) | Work::Lookup { .. })
+        || matches!(entry.timing.command, Some(Id::Publish | Id::SPublish | Id::PubSub));
+    closed
+        .refusal(entry.context.database, false)
+        .filter(|_| !has_no_database && !entry.context.is_bulk)
 }

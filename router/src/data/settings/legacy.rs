@@ -8,6 +8,7 @@ use std::time::Duration;
 use resp::redis::{CommandResult, Reply};
 use resp::{Command, Value};
 use ring::{DatabaseSet, Feature, NeedsVersion};
+use router_protocol::MARKER_DATABASE;
 use router_protocol::settings::legacy::{STANDALONE_KEY, may_have_key, standalone_record};
 use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, SLOW_THRESHOLD, STANDALONE, Target};
 use tokio::time::sleep;
@@ -36,7 +37,7 @@ pub(super) async fn set(
         worker.thread.request(Request::SetSlowThreshold(value)).await;
     } else if is(&STANDALONE) {
         let write = Command::new(&["SET", STANDALONE_KEY, &format!("[{text}]")]);
-        (worker.call_marker)(write, worker).await?;
+        (worker.call_in)(MARKER_DATABASE, write, worker).await?;
         // The upgrade may have been finalized, and the key migrated, during that write.
         if is_finalized(worker) {
             import_standalone(worker).await?;
@@ -82,7 +83,7 @@ fn is_finalized(worker: &Worker) -> bool {
 /// Returns `None` if the key is malformed.
 async fn read_key(worker: &Rc<Worker>) -> Result<Option<(DatabaseSet, u64)>, String> {
     let read = Command::new(&["RINGKV.GET", STANDALONE_KEY]);
-    let reply = (worker.call_marker)(read, worker).await?;
+    let reply = (worker.call_in)(MARKER_DATABASE, read, worker).await?;
     Ok(match reply.as_slice() {
         Some([Value::Bulk(Some(json)), Value::Integer(version), _]) => {
             let written_ms = store::unix_ms_of(version.unsigned_abs());

@@ -46,6 +46,7 @@ pub(super) fn limits(config: &Config, max_value_bytes: usize) -> Limits {
         max_atomic_bytes: budget.max_written_bytes,
         max_transaction_time: config.script_time_max,
         documents: ring::DatabaseSet::EMPTY,
+        closed: router_protocol::settings::Closed::NONE,
         allows_prefix: true,
     }
 }

@@ -98,6 +98,9 @@ impl Reader {
         if table.is_restoring {
             return Err(BrowseError::of_reply(RESTORING.as_bytes()).into());
         }
+        if let Some(error) = api.0.router.settings.closed().refusal(database, false) {
+            return Err(BrowseError::of_reply(error.as_bytes()).into());
+        }
         let hash = KeyHash { database, ..table.key_hash() };
         Ok(Self { api: api.clone(), table, hash, deadline, permits })
     }

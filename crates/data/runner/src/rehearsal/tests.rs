@@ -24,6 +24,7 @@ const HASH: KeyHash =
 const CONTEXT: RequestContext = RequestContext::anonymous(HASH.database);
 const LIMITS: Limits = Limits {
     documents: ring::DatabaseSet::ALL,
+    closed: router_protocol::settings::Closed::NONE,
     allows_prefix: true,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,

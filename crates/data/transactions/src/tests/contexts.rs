@@ -22,6 +22,7 @@ const CONTEXT: RequestContext = RequestContext {
     is_no_touch: true,
     is_no_loop: true,
     is_tracked: true,
+    is_bulk: true,
 };
 
 fn start(context: RequestContext) -> Message {

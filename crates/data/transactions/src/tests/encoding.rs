@@ -38,9 +38,9 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 fn pubsub() -> impl Strategy<Value = PubSubCommand> {
-    let fields = any::<(u8, u32, u64, Option<(u16, bool)>, [bool; 3])>();
+    let fields = any::<(u8, u32, u64, Option<(u16, bool)>, [bool; 4])>();
     (fields, command()).prop_map(|((database, user, client, own, flags), command)| {
-        let [is_no_touch, is_no_loop, is_tracked] = flags;
+        let [is_no_touch, is_no_loop, is_tracked, is_bulk] = flags;
         let databases = own.map(|(bits, has_private_channels)| OwnDatabases {
             set: DatabaseSet::from_bits(bits),
             has_private_channels,
@@ -53,6 +53,7 @@ fn pubsub() -> impl Strategy<Value = PubSubCommand> {
             is_no_touch,
             is_no_loop,
             is_tracked,
+            is_bulk,
         };
         PubSubCommand { context, command }
     })

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ring::DatabaseSet;
 use serde::{Deserialize, Serialize};
 
-use super::{Setting, Target};
+use super::{CLOSED, Closed, Closure, Setting, Target};
 
 /// The latest change of each setting, for the whole cluster and for each database.
 ///
@@ -38,6 +38,12 @@ impl Record {
     pub fn get(&self, setting: &Setting, database: u8) -> Option<i64> {
         let changes = [None, Some(database)].into_iter().filter_map(|it| self.latest(setting, it));
         changes.max().map(|change| change.value)
+    }
+
+    /// The databases that a restore or an import has closed.
+    pub fn closed(&self) -> Closed {
+        let closure = |database| Some((database, Closure::of_value(self.get(&CLOSED, database)?)?));
+        DatabaseSet::ALL.iter().filter_map(closure).collect()
     }
 
     /// Records a change at the Unix time `now_ms`. The time orders it after one that this copy has
