@@ -40,7 +40,7 @@ fn libraries_are_durable_and_are_backed_up_exported_and_imported() -> Result<()>
             client.require("FLUSHALL", "OK").await?;
         }
         load(&mut client, 2).await?;
-        restore.json().await?;
+        ensure!(restore.failure().await?.contains("function library"));
         client.require("FCALL f 0", "2").await?;
         client.require("FLUSHALL", "OK").await?;
 

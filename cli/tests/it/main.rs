@@ -10,6 +10,7 @@ mod bucket;
 mod bulk;
 mod certs;
 mod chart_schema;
+mod closing;
 mod committed;
 mod components;
 mod dapr;

@@ -137,14 +137,14 @@ fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
         assert_eq!(run(&cluster, "restore saved --if-exists")["written"], 3);
     }
     cluster.send_commands("DEL a");
-    assert_warns(&run(&cluster, "restore saved"), "has 2 of 3");
+    assert_fails(&cluster, "restore saved", "it has 2 keys, and should have 3");
     cluster.send_commands("FLUSHDB\r\nSET session 1");
-    assert_fails(&cluster, "restore saved", "database 0 lacks 3 of the 3 keys");
+    assert_fails(&cluster, "restore saved", "it has 1 keys, and should have 3");
     cluster.stop();
 }
 
 #[test]
-fn databases_are_selected_and_renumbered_and_lost_colocation_is_reported() {
+fn databases_are_selected_and_renumbered_and_keep_their_colocation() {
     let cluster = Cluster::start("--shards 1 --colocate-db 1 --max-value-bytes 1024");
     cluster.send_commands("SET a 1\r\nSELECT 1\r\nRPUSH queue job");
     run(&cluster, "backup saved");
@@ -156,12 +156,15 @@ fn databases_are_selected_and_renumbered_and_lost_colocation_is_reported() {
     assert_fails(&cluster, "restore saved --db 0:1", "not empty");
     assert_eq!(run(&cluster, "restore saved --db 1 --only *")["warnings"], json!([]));
 
-    cluster.send_commands("FLUSHALL");
-    let strict = "restore saved --db 1:2 --require-colocation --result-file result";
+    cluster.send_commands("FLUSHALL\r\nSELECT 2\r\nSET other 1");
+    let strict = "restore saved --db 1:2 --only * --result-file result";
     assert_fails(&cluster, strict, "does not colocate [2]");
     let result = fs::read(cluster.dir.path().join("result")).unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&result).unwrap()["colocate"], json!([2]));
-    assert_warns(&run(&cluster, "restore saved --db 0:1 --db 1:0"), "does not colocate [0]");
+    assert_warns(&run(&cluster, &format!("{strict} --spread")), "2 is no longer colocated");
+    assert_warns(&run(&cluster, "restore saved --db 0:1 --db 1:0"), "colocated database 0");
+    let saved: Value = serde_json::from_str(&cluster.read("data/cluster.json")).unwrap();
+    assert_eq!(saved["colocated_databases"], json!([0, 1]));
     let replies = cluster.send_commands("LLEN queue\r\nSELECT 1\r\nEXISTS a");
     assert_eq!(replies, ":1\r\n+OK\r\n:1\r\n");
     cluster.stop();
@@ -261,7 +264,8 @@ async fn lost_colocation_is_refused_before_a_point_is_rebuilt() {
     cluster.send_commands("SELECT 1\r\nRPUSH queue job");
     archive_one_point(&cluster).await;
     let strict = "restore saved --at latest --require-colocation --scratch-dir scratch";
-    assert_fails(&cluster, &format!("{strict} --db 1:2"), "does not colocate [2]");
+    cluster.send_commands("SELECT 2\r\nSET other 1");
+    assert_fails(&cluster, &format!("{strict} --db 1:2 --only *"), "does not colocate [2]");
     assert!(!cluster.dir.path().join("scratch").exists());
     assert_eq!(run(&cluster, &format!("{strict} --db 1 --only *"))["existing"], 1);
     cluster.stop();

@@ -54,7 +54,9 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
     };
     let (client, progress) = (client(cluster), Progress::new());
     let mut restore = Box::pin(backup::restore(&client, &storage, &options, &progress));
-    while count_keys(cluster) == 0 {
+    // Clients cannot count the keys of a closed database.
+    let observer = crate::bulk::client(cluster);
+    while observer.is_empty().await? {
         tokio::select! {
             biased;
             result = &mut restore => return result,
@@ -77,12 +79,30 @@ async fn a_restore_that_another_has_overtaken_sends_no_further_batch() {
 }
 
 #[tokio::test]
-async fn a_restore_that_a_client_has_disturbed_keeps_its_write_and_allows_backups() {
+async fn clients_wait_for_a_restore_but_only_in_the_databases_that_it_fills() {
     let cluster = start(KEYS).await;
-    restore_with(&cluster, || drop(cluster.send_commands("MSET k1 new other 1"))).await.unwrap();
-    assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
-    assert_eq!(count_keys(&cluster), KEYS + 1);
+    let write = || {
+        let replies = cluster.send_commands("MSET k1 new other 1\r\nSELECT 1\r\nSET a 1");
+        assert!(
+            replies.starts_with("-LOADING") && replies.ends_with("+OK\r\n+OK\r\n"),
+            "{replies}"
+        );
+    };
+    restore_with(&cluster, write).await.unwrap();
+    assert_eq!(cluster.send_commands("GET k1"), "$1\r\nv\r\n");
+    assert_eq!(count_keys(&cluster), KEYS);
     cluster.run("backup backups");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_flush_stops_a_restore_and_allows_backups_again() {
+    let cluster = start(KEYS).await;
+    let flush = || assert_eq!(cluster.send_commands("FLUSHDB"), "+OK\r\n");
+    let error = restore_with(&cluster, flush).await.unwrap_err();
+    assert!(matches!(error, Error::Target(_)), "{error}");
+    assert!(count_keys(&cluster) < KEYS);
+    cluster.run("backup others");
     cluster.stop();
 }
 

@@ -15,6 +15,7 @@ use axum::routing::{get, post};
 use rebalance::{
     CANCEL_BALANCE, ChangeError, Coordinator, MemberChange, Preview, PreviewRequest, Status,
 };
+use ring::DatabaseSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shard_api::{
@@ -31,6 +32,8 @@ use crate::cluster_api::{
 
 /// How long a long poll is held if nothing changes.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for a colocation. The router waits longer for the response.
+const MAX_COLOCATION_TIME: Duration = Duration::from_secs(25);
 const TOO_FEW: &str = "too few servers";
 
 /// The state that all handlers share.
@@ -49,6 +52,7 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
         .route("/balance", post(balance))
         .route("/cancel-balance", post(cancel_balance))
         .route("/replication-factor", post(set_replication_factor))
+        .route("/colocate", post(colocate))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
         .route("/hosts", post(hosts))
@@ -197,6 +201,37 @@ async fn set_replication_factor(
     })?;
     api.fleet.edit(|cluster| cluster.replication_factor = factor).map_err(persist_error)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
+}
+
+#[derive(Deserialize)]
+struct ColocationRequest {
+    databases: DatabaseSet,
+}
+
+/// Colocates empty databases, as a restore asks. A request that fails is withdrawn.
+async fn colocate(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> ApiResult<Accepted> {
+    let ColocationRequest { databases } = parse_json(&body?, "\"databases\", a list of numbers")?;
+    let request = |all: DatabaseSet| {
+        api.fleet.edit(|cluster| cluster.colocated_databases = all).map_err(persist_error)?;
+        api.coordinator.set_colocated(Some(all));
+        Ok::<_, ApiError>(())
+    };
+    let before = api.fleet.cluster().colocated_databases;
+    request(before | databases)?;
+    let mut statuses = api.coordinator.watch_status();
+    let done = statuses.wait_for(|status| {
+        let colocated = status.colocated_databases.iter().map(|it| it.database).collect();
+        (databases - colocated).is_empty() && !status.is_colocation_pending
+    });
+    if tokio::time::timeout(MAX_COLOCATION_TIME, done).await.is_ok_and(|done| done.is_ok()) {
+        return Ok((StatusCode::OK, Json(Accepted {})));
+    }
+    request(api.fleet.cluster().colocated_databases - (databases - before))?;
+    let detail = "a database has keys, or the cluster is rebalancing; see `ringkv status`";
+    Err(ApiError::new(409, "not colocated", detail))
 }
 
 async fn plan(

@@ -49,10 +49,13 @@ fn a_backup_is_restored_into_another_size_and_replication_factor() -> anyhow::Re
         let mut client = target.client().await?;
         client.require(&format!("EVALSHA {sha} 0"), "from the backup").await?;
 
-        // A late repetition must not bring back what clients have deleted since.
-        client.require("DEL large", "1").await?;
         let repeated = restore(&target, location.path()).json().await?;
         ensure!(repeated["already_finished"] == true && repeated["written"] == 0, "{repeated}");
+
+        // A late repetition must not bring back what clients have deleted since.
+        client.require("DEL large", "1").await?;
+        let message = restore(&target, location.path()).failure().await?;
+        ensure!(message.contains("differs from the backup"), "{message}");
         client.require("EXISTS large", "0").await
     })
 }

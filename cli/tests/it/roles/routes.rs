@@ -24,6 +24,7 @@ const ROUTES: [(&str, Role, u16); 30] = [
     ("POST /add-shard", Admin, 400),
     ("POST /remove-shard", Admin, 400),
     ("POST /replication-factor", Admin, 400),
+    ("POST /colocate", Admin, 400),
     ("POST /accept-lost-replicas", Admin, 400),
     ("POST /add-server", Admin, 400),
     ("POST /remove-server", Admin, 400),

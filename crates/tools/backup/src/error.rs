@@ -63,10 +63,9 @@ pub enum Error {
     Target(String),
     /// After a restore, the contents of the cluster differ from the backup.
     #[error(
-        "the restored cluster differs from the backup: it has {found} keys, and should have \
-         {expected} with the backup's values{remark}; if clients wrote to it, keep their writes \
-         by restoring with --id {id} --only '*', or restore into a new cluster; a cluster \
-         that was empty is not backed up until its restore has finished"
+        "the cluster differs from the backup: it has {found} keys, and should have {expected} \
+         with the backup's values{remark}; if clients have written to it, restore with --id {id} \
+         and --only '*' to keep their writes, or --overwrite to replace them"
     )]
     Mismatch {
         /// The ID of the backup, followed by any `--db` options.
@@ -78,11 +77,62 @@ pub enum Error {
         /// From [`bulk::Cluster::eviction_remark`].
         remark: String,
     },
-    /// A cluster that is in use lacks most of the keys that were restored into a database.
+    /// A restore has failed after it had closed databases.
+    #[error(
+        "{cause}; these databases stay closed to clients: {databases}; resume with `ringkv restore \
+         LOCATION --id {id}`, or give up with FLUSHDB in each of them"
+    )]
+    Unfinished {
+        /// Why it failed.
+        cause: Box<Self>,
+        /// The ID of the backup, followed by any `--db` options.
+        id: String,
+        /// The closed databases.
+        databases: DatabaseSet,
+    },
+    /// The options of a restore select no key.
+    #[error(
+        "no key of {id} is selected by {selection}, so nothing was restored; check these options, \
+         or choose another backup from `ringkv backup list`"
+    )]
+    NothingSelected {
+        /// The ID of the backup.
+        id: String,
+        /// The options that select keys.
+        selection: String,
+    },
+    /// A selected value is larger than the cluster accepts.
+    #[error(
+        "key {key} has a value of {size} bytes, which is over the cluster's limit of {limit}; \
+         nothing was restored; raise --max-value-bytes or spec.maxValueBytes for the restore"
+    )]
+    ValueTooLarge {
+        /// The key, quoted.
+        key: String,
+        /// The size of its largest string or element, in bytes.
+        size: u64,
+        /// The limit, in bytes.
+        limit: u64,
+    },
+    /// The limit of a database that stays open would stop the restore.
+    #[error(
+        "database {database} has {free} bytes left under its limit, and the missing keys need about \
+         {needed}; nothing was restored; raise --max-database-bytes or \
+         spec.router.maxDatabaseBytes, or restore the whole database into an empty one"
+    )]
+    NoRoom {
+        /// The cluster's database.
+        database: u8,
+        /// The size of the selected keys that it lacks, in bytes.
+        needed: u64,
+        /// How much it may grow, in bytes.
+        free: u64,
+    },
+    /// A database that evicts keys lacks some that were just restored into it.
     #[error(
         "database {database} lacks {missing} of the {expected} keys that were restored from backup \
-         {id}; clients have deleted or consumed them; unless that was intended, restore them with \
-         --id and --only"
+         {id}, and evicts keys; raise its limit or the cluster's --eviction-bytes, or select fewer \
+         keys"
     )]
     KeysMissing {
         /// The ID of the backup.
@@ -97,8 +147,8 @@ pub enum Error {
     /// These databases of the cluster would get keys that were colocated, but are not colocated.
     #[error(
         "the backup has colocated databases, but this cluster does not colocate {:?}, so commands \
-         on several keys would be slower there, or fail; colocate them before the restore, with \
-         `ringkv local --colocate-db N` or spec.colocatedDatabases",
+         on several keys would be slower there, or fail; colocate them while they are empty, \
+         with `ringkv local --colocate-db N` or spec.colocatedDatabases, or pass --spread",
         Vec::from_iter(.0.iter())
     )]
     NotColocated(DatabaseSet),

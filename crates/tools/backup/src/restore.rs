@@ -4,7 +4,10 @@ mod adopt;
 mod check;
 mod choice;
 mod compare;
+mod fill;
+mod inventory;
 mod keys;
+mod prepare;
 mod target;
 mod ttls;
 
@@ -12,8 +15,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bulk::{
-    Cluster, DatabaseMap, Digest, HashExpiries, Libraries, LibraryPolicy, Marker, MarkerState,
-    OnConflict, Progress, Snapshot, Write, Written,
+    Cluster, DatabaseMap, HashExpiries, Libraries, LibraryPolicy, MarkerState, OnConflict,
+    Progress, Snapshot, Write, Written,
 };
 use bytes::Bytes;
 use rdb::{Item, Part, Reader};
@@ -23,7 +26,7 @@ use shell::rng::{OsRng, Rng as _};
 use self::adopt::Occupancy;
 pub use self::choice::{RestoreOptions, has_nothing_to_restore, restore};
 use self::keys::{is_selected, renumber};
-use self::target::{Keys, Source, Step, Target};
+use self::target::{Keys, Source, Target, closed_by_another};
 use crate::budget::Budget;
 use crate::catalog;
 use crate::chunk;
@@ -91,6 +94,7 @@ async fn load(
         requests: Budget::new(),
         written: Cell::default(),
         libraries: RefCell::default(),
+        has_libraries: Cell::new(false),
         hash_expiries: RefCell::default(),
         has_left_out_keys: Cell::new(omits_keys || options.shard.is_some()),
         expiry_delay_ms: if options.resume_ttls { age_ms } else { 0 },
@@ -113,8 +117,9 @@ async fn observe(cluster: &Cluster, databases: &DatabaseMap) -> Result<Target, E
         } else {
             Keys::InOtherDatabases
         };
+        let closures = cluster.closures().await?;
         if cluster.marker().await? == marker {
-            return Ok(Target { keys, marker });
+            return Ok(Target { keys, marker, closures });
         }
     }
 }
@@ -127,8 +132,9 @@ struct Run<'a> {
     /// The memory for requests, which are copies of parts of the chunks.
     requests: Budget,
     written: Cell<Written>,
-    /// The selected libraries, which are loaded after the keys.
+    /// The selected libraries, which are loaded before the keys.
     libraries: RefCell<Libraries>,
+    has_libraries: Cell<bool>,
     hash_expiries: RefCell<HashExpiries>,
     /// Whether a key in a selected database has matched no pattern, or may be on another shard.
     has_left_out_keys: Cell<bool>,
@@ -144,21 +150,25 @@ impl Run<'_> {
 
     /// Writes keys into databases that may be in use.
     async fn merge(&self) -> Result<Restored, Error> {
-        self.check_cluster(MAX_PAUSE_IN_USE).await?;
+        let inventory = Box::pin(self.take_inventory()).await?;
+        let closures = self.cluster.closures().await?;
+        let own = closures.of(self.source().closure());
+        let foreign = (closures.matching(|_| true) - own) & inventory.databases();
+        if !foreign.is_empty() {
+            return Err(Error::Target(closed_by_another(foreign)));
+        }
         let is_vacant = self.cluster.is_empty().await?;
         let occupancy = if is_vacant { Occupancy::Vacant } else { Occupancy::InUse };
-        let settings = self.adopt_before_keys(occupancy).await?;
-        let write = async |batch: &[Write]| self.write(batch, None).await;
-        let read = async |rdb, ()| self.for_each_batch(rdb, &write).await;
-        self.backup.for_each_chunk("restoring", self.progress, |(), _| {}, (), read).await?;
-        self.load_libraries().await?;
+        let settings = Box::pin(self.prepare(&inventory, occupancy, MAX_PAUSE_IN_USE)).await?;
+        self.read("restoring", &async |batch: &[Write]| self.write(batch).await).await?;
         self.adopt_after_keys(&settings).await?;
         self.check_presence().await?;
         // This also completes an unfinished restore, after which the cluster is backed up again.
-        if !self.has_left_out_keys.get()
-            && (self.options.databases.is_all() || self.has_marker(MarkerState::Running).await?)
-        {
-            self.finish().await?;
+        if !self.has_left_out_keys.get() {
+            if self.options.databases.is_all() || self.has_marker(MarkerState::Running).await? {
+                self.finish().await?;
+            }
+            self.cluster.reopen(own).await?;
         }
         if self.options.shard.is_some()
             && self.options.only.is_empty()
@@ -172,90 +182,16 @@ impl Run<'_> {
         Ok(self.result())
     }
 
-    /// Makes empty or partly restored databases equal to those of the backup.
-    async fn fill(&self, target: &Target) -> Result<Restored, Error> {
-        match target.step(self.source()).map_err(Error::Target)? {
-            Step::AlreadyFinished => {
-                let restored = self.confirm().await?;
-                if self.options.replace_libraries {
-                    self.load_libraries().await?;
-                }
-                Ok(restored)
-            }
-            Step::Add => {
-                self.check_cluster(MAX_PAUSE_IN_USE).await?;
-                self.write_and_compare(None, MAX_PAUSE_IN_USE).await?;
-                Ok(self.result())
-            }
-            Step::Write => match self.claim_and_write(target).await {
-                // A concurrent run of the same restore has finished first.
-                Err(Error::Target(_) | Error::Mismatch { .. })
-                    if self.has_marker(MarkerState::Finished).await? =>
-                {
-                    self.confirm().await
-                }
-                result => result.map(|()| self.result()),
-            },
-        }
-    }
-
-    /// Checks a restore that another run has finished. Its marker outlives FLUSHDB.
-    async fn confirm(&self) -> Result<Restored, Error> {
-        let selected = self.check_presence().await?;
-        let all = self.backup.manifest.summary().keys;
-        let keys = if self.options.databases.is_all() { all } else { selected };
-        Ok(Restored { keys, already_finished: true, ..self.result() })
-    }
-
     fn result(&self) -> Restored {
         let written = self.written.get();
         let keys = written.written + written.skipped_existing + written.expired;
         Restored { id: self.source().id, keys, written, already_finished: false, is_point: false }
     }
 
-    async fn claim_and_write(&self, target: &Target) -> Result<(), Error> {
-        self.check_cluster(MAX_PAUSE).await?;
-        let running = self.source().marker(MarkerState::Running);
-        require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
-        self.write_and_compare(Some(&running), MAX_PAUSE).await?;
-        // FLUSHALL during the comparison must not leave the record of a restore.
-        self.check_claim(Some(&running)).await?;
-        require_claim(self.finish().await?)
-    }
-
-    async fn write_and_compare(
-        &self,
-        claim: Option<&Marker>,
-        max_pause: Duration,
-    ) -> Result<(), Error> {
-        let occupancy = if claim.is_some() { Occupancy::Vacant } else { Occupancy::InUse };
-        let settings = self.adopt_before_keys(occupancy).await?;
-        let start_ms = self.cluster.now_ms().await?;
-        let databases = self.options.databases.clone();
-        let add = move |digest: &mut Digest, item| match renumber(item, &databases) {
-            Some(Item::Entry(entry)) => digest.add(&entry),
-            Some(Item::Part(part)) => digest.add_part(&part),
-            _ => {}
-        };
-        let expected = RefCell::new(Digest::new(start_ms));
-        let write = async |batch: &[Write]| self.write(batch, claim).await;
-        let read = async |rdb, digest: Digest| {
-            expected.borrow_mut().merge(&digest);
-            self.for_each_batch(rdb, &write).await
-        };
-        self.backup
-            .for_each_chunk("restoring", self.progress, add, Digest::new(start_ms), read)
-            .await?;
-        self.check_claim(claim).await?;
-        self.load_libraries().await?;
-        self.adopt_after_keys(&settings).await?;
-        self.check_equality(&expected.into_inner(), start_ms, max_pause).await
-    }
-
     async fn load_libraries(&self) -> Result<(), Error> {
         let is_partial = !self.options.databases.is_all();
         let replaces = self.options.replace_libraries || self.options.overwrite && !is_partial;
-        let policy = LibraryPolicy { replaces, is_partial, fails_on_conflict: false };
+        let policy = LibraryPolicy { replaces, is_partial, fails_on_conflict: true };
         self.libraries.take().load(self.cluster, policy, self.progress).await?;
         Ok(())
     }
@@ -270,6 +206,16 @@ impl Run<'_> {
 
     async fn has_marker(&self, state: MarkerState) -> Result<bool, Error> {
         Ok(self.cluster.marker().await? == Some(self.source().marker(state)))
+    }
+
+    /// Passes the selected contents of the whole backup to `consume`.
+    async fn read(
+        &self,
+        phase: &'static str,
+        consume: &impl AsyncFn(&[Write]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let read = async |rdb, ()| self.for_each_batch(rdb, consume).await;
+        Box::pin(self.backup.for_each_chunk(phase, self.progress, |(), _| {}, (), read)).await
     }
 
     /// Divides the selected contents of an RDB file that has been checked into batches of writes.
@@ -310,6 +256,7 @@ impl Run<'_> {
                 Some(Item::Library(source)) => {
                     if patterns.is_empty() || self.options.replace_libraries {
                         self.libraries.borrow_mut().add(&source)?;
+                        self.has_libraries.set(true);
                     }
                     None
                 }
@@ -325,23 +272,10 @@ impl Run<'_> {
         consume(&batch, Reader::position(&reader) - batch_start).await
     }
 
-    /// With a `claim`, fails once that is no longer the cluster's marker. After another run has
-    /// finished, this one would undo what clients delete.
-    async fn check_claim(&self, claim: Option<&Marker>) -> Result<(), Error> {
-        require_claim(claim.is_none() || self.cluster.marker().await?.as_ref() == claim)
-    }
-
-    async fn write(&self, batch: &[Write], claim: Option<&Marker>) -> Result<(), Error> {
-        self.check_claim(claim).await?;
+    async fn write(&self, batch: &[Write]) -> Result<(), Error> {
         let mut written = self.cluster.write(batch).await?;
         written += self.written.get();
         self.written.set(written);
         Ok(())
     }
-}
-
-fn require_claim(is_held: bool) -> Result<(), Error> {
-    const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; find out \
-                        who else is using it, or restore into a new cluster";
-    is_held.then_some(()).ok_or_else(|| Error::Target(LOST.to_owned()))
 }

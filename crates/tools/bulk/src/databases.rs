@@ -95,6 +95,12 @@ impl DatabaseMap {
         (0..DATABASES).filter(|target| self.source((*target).into()).is_some()).collect()
     }
 
+    /// The part of this map that leads to `targets`, at least one of which it must have.
+    #[must_use]
+    pub fn with_targets(&self, targets: DatabaseSet) -> Self {
+        Self(targets.iter().filter_map(|it| Some((self.source(it.into())?, it))).collect())
+    }
+
     /// The sources that were named, in ascending order, each with its target.
     pub fn pairs(&self) -> impl Iterator<Item = (u32, u32)> {
         self.0.iter().map(|(source, target)| (*source, u32::from(*target)))

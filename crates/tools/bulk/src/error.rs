@@ -106,6 +106,12 @@ pub enum Error {
          condition Restored is true"
     )]
     Restoring,
+    /// Databases that a restore or an import has found empty have got keys since.
+    #[error(
+        "a client has just written to database {0}, which must be empty; stop its clients, remove \
+         their keys with FLUSHDB and try again, or choose another database with --db"
+    )]
+    Occupied(ring::DatabaseSet),
     /// The cluster refused to write a key, for example because a disk is full.
     #[error("cannot write key {} in database {database}: {reason}", escape_key(.key))]
     WriteRefused {

@@ -8,6 +8,8 @@
 
 mod archive;
 mod batch;
+mod capacity;
+mod closing;
 mod cluster;
 mod databases;
 mod digest;
@@ -23,6 +25,8 @@ mod write;
 
 pub use archive::LogPage;
 pub use batch::{OnConflict, Write, Written};
+pub use capacity::Capacity;
+pub use closing::Closures;
 pub use cluster::{Cluster, Eviction};
 pub use databases::{DatabaseMap, DatabaseMapping, InvalidMapping};
 pub use digest::{Checksum, Digest};

@@ -1,9 +1,9 @@
-//! Shell. Ends an import that cannot be completed, and keeps the cluster's keys.
+//! Shell. Ends an import that cannot be completed, and opens its databases with their keys.
 
 use bulk::{Cluster, Marker, MarkerState, Operation, Progress};
 
 use crate::admission::Kind;
-use crate::claim::Claim;
+use crate::claim::{Claim, reopen};
 use crate::error::Error;
 use crate::options::Options;
 
@@ -14,7 +14,11 @@ use crate::options::Options;
 pub async fn abandon(cluster: &Cluster, progress: &Progress) -> Result<String, Error> {
     let is_unfinished =
         |it: &Marker| it.operation == Operation::Import && it.state != MarkerState::Finished;
-    let marker = cluster.marker().await?.filter(is_unfinished).ok_or(Error::NothingToAbandon)?;
+    let Some(marker) = cluster.marker().await?.filter(is_unfinished) else {
+        // An importer may have been killed between finishing and opening.
+        reopen(cluster).await?;
+        return Err(Error::NothingToAbandon);
+    };
     // Like the import of a file, this changes no key, so it does not matter who wrote them.
     let claim =
         Claim::acquire(cluster, &marker.source, Kind::File, &Options::default(), progress).await?;
@@ -22,7 +26,10 @@ pub async fn abandon(cluster: &Cluster, progress: &Progress) -> Result<String, E
     // Under another name, a repetition is not told that the import has succeeded.
     let source = format!("{} (abandoned)", marker.source);
     let ended = Marker { source, state: MarkerState::Finished, ..marker };
-    let end = async { Ok(cluster.set_marker(Some(&marker), &ended).await?) };
+    let end = async {
+        reopen(cluster).await?;
+        Ok(cluster.set_marker(Some(&marker), &ended).await?)
+    };
     let has_ended = claim.hold(Box::pin(end)).await?;
     has_ended.then_some(marker.source).ok_or(Error::Superseded)
 }

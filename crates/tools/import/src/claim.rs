@@ -1,13 +1,16 @@
 //! Shell. An importer's exclusive right to write to the cluster.
 //!
 //! The marker says which source the cluster's keys come from, and outlives the importer. The
-//! heartbeat says which process is copying them.
+//! heartbeat says which process is copying them. Databases close after the marker is set, and open
+//! after it is finished, so the marker always tells what a closed database is waiting for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bulk::{Cluster, Marker, MarkerState, Operation, Progress, Write, Written};
 use parking_lot::Mutex;
+use ring::DatabaseSet;
+use router_protocol::settings::{Closure, Purpose};
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng};
 use tokio::time::{sleep, timeout};
@@ -33,6 +36,11 @@ pub(crate) struct Claim<'a> {
     source: String,
     /// The marker that [`Claim::start`] replaces.
     found: Option<Marker>,
+    closure: Closure,
+    /// The databases that [`Claim::start`] closes, because the user has named them.
+    closed_at_start: DatabaseSet,
+    /// The databases that this import has closed.
+    closed: Mutex<DatabaseSet>,
     heartbeat: Mutex<Heartbeat>,
     /// When the last successful heartbeat was sent.
     last_beat: Mutex<Duration>,
@@ -75,15 +83,28 @@ impl<'a> Claim<'a> {
             };
             let own = Heartbeat { importer, is_following: options.follow, ..Heartbeat::default() };
             let own = match target.admit(&source, kind)? {
-                Admission::AlreadyFinished => return Ok(None),
+                Admission::AlreadyFinished => return Ok(reopen(cluster).await.map(|()| None)?),
                 Admission::Start => Heartbeat { is_starting: true, ..own },
                 Admission::Resume => Heartbeat { databases, checkpoint, ..own },
             };
             if heartbeat::swap(cluster, stored.as_ref(), &own).await? {
-                let found = target.marker;
-                let heartbeat = Mutex::new(own);
-                let last_beat = Mutex::default();
-                return Ok(Some(Self { cluster, progress, source, found, heartbeat, last_beat }));
+                let purpose = if options.follow { Purpose::Follow } else { Purpose::Import };
+                return Ok(Some(Self {
+                    cluster,
+                    progress,
+                    closure: Closure::new(purpose, &source),
+                    source,
+                    found: target.marker,
+                    closed_at_start: match kind {
+                        Kind::Server { .. } if !options.databases.is_all() => {
+                            options.databases.targets()
+                        }
+                        _ => DatabaseSet::EMPTY,
+                    },
+                    closed: Mutex::default(),
+                    heartbeat: Mutex::new(own),
+                    last_beat: Mutex::default(),
+                }));
             }
         }
     }
@@ -99,6 +120,7 @@ impl<'a> Claim<'a> {
                 let note = format!("{}, {}", reading.phase, reading.note);
                 self.heartbeat.lock().note = note.trim_end_matches([',', ' ']).to_owned();
                 self.beat().await?;
+                self.check_closed().await?;
                 sleep(BEAT_INTERVAL).await;
             }
         };
@@ -112,10 +134,36 @@ impl<'a> Claim<'a> {
             heartbeat.note = result.as_ref().map_or_else(Error::to_string, |_| "done".to_owned());
         }
         let _ = timeout(MAX_EXIT_WAIT, self.beat()).await;
-        result
+        let databases = *self.closed.lock();
+        result.map_err(|cause| match cause {
+            Error::Superseded => cause,
+            _ if databases.is_empty() => cause,
+            _ => Error::StillClosed { cause: Box::new(cause), databases },
+        })
     }
 
-    /// Marks the cluster as the target of this import. This must precede the first write.
+    /// Fails if a flush has given up the import, and has opened a database to its clients.
+    async fn check_closed(&self) -> Result<(), Error> {
+        let closed = *self.closed.lock();
+        let is_held = closed.is_empty()
+            || (closed - self.cluster.closures().await?.of(self.closure)).is_empty()
+            || self.state().await? == MarkerState::Finished;
+        is_held.then_some(()).ok_or(Error::Superseded)
+    }
+
+    /// Closes databases that are about to get keys. This must follow [`Claim::start`].
+    pub(crate) async fn close(
+        &self,
+        databases: impl IntoIterator<Item = u32>,
+    ) -> Result<(), Error> {
+        let (databases, written) = (to_set(databases), to_set(self.databases()));
+        let closed = Box::pin(self.cluster.close(databases, self.closure, written)).await?;
+        *self.closed.lock() = closed;
+        Ok(())
+    }
+
+    /// Marks the cluster as the target of this import, and closes its databases. This must precede
+    /// the first write.
     pub(crate) async fn start(&self) -> Result<(), Error> {
         let running = self.marker(MarkerState::Running);
         let is_set = self.cluster.set_marker(self.found.as_ref(), &running).await?;
@@ -123,6 +171,10 @@ impl<'a> Claim<'a> {
         if !is_set && self.state().await? == MarkerState::Finished {
             return Err(Error::Superseded);
         }
+        // An earlier import of another source has either finished or left no keys.
+        let closures = self.cluster.closures().await?;
+        self.cluster.reopen(closures.matching(is_import) - closures.of(self.closure)).await?;
+        self.close(self.closed_at_start.iter().map(u32::from).chain(self.databases())).await?;
         self.update(|heartbeat| heartbeat.is_starting = false).await
     }
 
@@ -141,7 +193,8 @@ impl<'a> Claim<'a> {
     pub(crate) async fn finish(&self, summary: &Summary) -> Result<(), Error> {
         self.update(|heartbeat| heartbeat.summary = summary.clone()).await?;
         let is_finished = self.change(MarkerState::Running, MarkerState::Finished).await?;
-        is_finished.then_some(()).ok_or(Error::Superseded)
+        is_finished.then_some(()).ok_or(Error::Superseded)?;
+        Ok(reopen(self.cluster).await?)
     }
 
     /// Announces an attempt to cut over. This must precede the reading of the source's offsets.
@@ -161,7 +214,7 @@ impl<'a> Claim<'a> {
         self.update(|heartbeat| heartbeat.is_offering = is_offering).await?;
         for _ in 0..MAX_OFFER_POLLS {
             match self.state().await? {
-                MarkerState::Finished => return Ok(true),
+                MarkerState::Finished => return Ok(reopen(self.cluster).await.map(|()| true)?),
                 MarkerState::FinishRequested if is_quiet() => sleep(POLL_INTERVAL).await,
                 _ => break,
             }
@@ -169,7 +222,11 @@ impl<'a> Claim<'a> {
         // In this order, a `--finish` that renews its request cannot take up the old offer.
         self.update(|heartbeat| heartbeat.is_offering = false).await?;
         self.decline().await?;
-        Ok(self.state().await? == MarkerState::Finished)
+        let is_finished = self.state().await? == MarkerState::Finished;
+        if is_finished {
+            reopen(self.cluster).await?;
+        }
+        Ok(is_finished)
     }
 
     /// Withdraws the request for a cut-over, if there is one.
@@ -189,12 +246,14 @@ impl<'a> Claim<'a> {
         self.heartbeat.lock().databases.clone()
     }
 
-    /// Records databases before keys are written to them, so that a successor scans them.
+    /// Closes and records databases before keys are written to them, so that a successor scans them.
     pub(crate) async fn add_databases(
         &self,
         databases: impl IntoIterator<Item = u32>,
     ) -> Result<(), Error> {
-        self.update(|heartbeat| heartbeat.databases.extend(databases)).await
+        let added = BTreeSet::from_iter(databases);
+        self.close(added.iter().copied()).await?;
+        self.update(|heartbeat| heartbeat.databases.extend(added)).await
     }
 
     pub(crate) fn checkpoint(&self) -> Positions {
@@ -227,4 +286,17 @@ impl<'a> Claim<'a> {
     fn marker(&self, state: MarkerState) -> Marker {
         Marker { operation: Operation::Import, source: self.source.clone(), state }
     }
+}
+
+/// Opens the databases that an import has closed. A cluster has only one import at a time.
+pub(crate) async fn reopen(cluster: &Cluster) -> Result<(), bulk::Error> {
+    cluster.reopen(cluster.closures().await?.matching(is_import)).await
+}
+
+fn to_set(databases: impl IntoIterator<Item = u32>) -> DatabaseSet {
+    databases.into_iter().filter_map(|it| u8::try_from(it).ok()).collect()
+}
+
+fn is_import(closure: Closure) -> bool {
+    closure.purpose != Purpose::Restore
 }

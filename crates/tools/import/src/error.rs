@@ -25,6 +25,17 @@ pub enum Error {
          them and run this command again, or import into a new cluster"
     )]
     DatabaseInUse(u32),
+    /// The import has failed after it had closed databases.
+    #[error(
+        "{cause}; these databases stay closed to clients: {databases}; resume with the same \
+         command, or give up with `ringkv import --abandon`"
+    )]
+    StillClosed {
+        /// Why it failed.
+        cause: Box<Self>,
+        /// The closed databases.
+        databases: ring::DatabaseSet,
+    },
     /// Another import or a restore has claimed the cluster.
     #[error(
         "the cluster has an unfinished {0}; run that command again first, or import into a new \

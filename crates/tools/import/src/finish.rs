@@ -8,6 +8,7 @@ use std::time::Duration;
 use bulk::{Cluster, Marker, MarkerState, Operation, Progress};
 use tokio::time::{Instant, sleep};
 
+use crate::claim::reopen;
 use crate::error::Error;
 use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
 use crate::summary::Summary;
@@ -78,13 +79,17 @@ impl<'a> Finish<'a> {
         }
     }
 
-    /// Ends the import. Returns `false` if the importer has withdrawn its offer. A caller that
-    /// cancels this does not learn whether the import has ended.
+    /// Ends the import, and opens its databases. Returns `false` if the importer has withdrawn its
+    /// offer. A caller that cancels this does not learn whether the import has ended.
     ///
     /// # Errors
     /// The cluster did not answer, so that the import may or may not have ended.
     pub async fn commit(&self) -> Result<bool, Error> {
-        self.change(MarkerState::Finished).await.map_err(Error::FinishUnknown)
+        let has_ended = self.change(MarkerState::Finished).await.map_err(Error::FinishUnknown)?;
+        if has_ended {
+            reopen(self.cluster).await.map_err(Error::FinishUnknown)?;
+        }
+        Ok(has_ended)
     }
 
     /// The summary of an acceptable offer, the reason to give up, or `None` to keep waiting.

@@ -1,11 +1,12 @@
 //! Shell. Gives a cluster the settings of a backup, unless its own applications may depend on the
-//! present ones. Every change, and every difference that remains, gets a warning.
+//! present ones. Fails if a selected key depends on a difference that remains.
 
 use bulk::SourceSettings;
 use ring::DatabaseSet;
 use router_protocol::settings::{Adoption, NOTIFICATIONS, STANDALONE};
 
 use super::Run;
+use super::inventory::Inventory;
 use crate::error::Error;
 use crate::settings;
 
@@ -21,26 +22,36 @@ impl Run<'_> {
     /// first write, because it looks for empty databases. Returns what is adopted after the last.
     pub(super) async fn adopt_before_keys(
         &self,
+        inventory: &Inventory,
         occupancy: Occupancy,
     ) -> Result<SourceSettings<'_>, Error> {
         let databases = &self.options.databases;
         let vacant = match occupancy {
             Occupancy::Vacant => DatabaseSet::ALL,
             // Another application may use an empty database that the user has not named.
-            Occupancy::InUse if databases.is_all() || !self.selects_all_keys() => {
-                DatabaseSet::EMPTY
-            }
-            Occupancy::InUse => self.empty_among(databases.targets()).await?,
+            Occupancy::InUse if databases.is_all() => DatabaseSet::EMPTY,
+            Occupancy::InUse => self.cluster.empty_among(databases.targets()).await?,
         };
         let values = self.backup.manifest.settings.clone().unwrap_or_default().into_values();
         let source = SourceSettings { values, databases, vacant };
-        self.cluster.adopt_settings(&source, Adoption::BeforeKeys, self.progress).await?;
-        self.adopt_standalone(occupancy).await?;
+        if occupancy == Occupancy::Vacant {
+            self.cluster.adopt_settings(&source, Adoption::BeforeKeys, self.progress).await?;
+        } else if !inventory.bytes.is_empty() {
+            // A database that gets no keys must not make the restore fail.
+            let databases = &databases.with_targets(inventory.databases() | vacant);
+            let filled = SourceSettings { values: source.values.clone(), databases, vacant };
+            self.cluster.adopt_settings(&filled, Adoption::BeforeKeys, self.progress).await?;
+        }
+        self.adopt_standalone(inventory, occupancy).await?;
         Ok(source)
     }
 
     /// Unlike other settings, this list is not copied, but derived from the selected keys.
-    async fn adopt_standalone(&self, occupancy: Occupancy) -> Result<(), Error> {
+    async fn adopt_standalone(
+        &self,
+        inventory: &Inventory,
+        occupancy: Occupancy,
+    ) -> Result<(), Error> {
         let mut current = settings::read(self.cluster).await?.standalone_databases;
         let manifest = &self.backup.manifest;
         let mut wanted = manifest.standalone_databases(current, &self.options.databases);
@@ -51,7 +62,7 @@ impl Run<'_> {
         let next = match occupancy {
             Occupancy::Vacant => wanted & DatabaseSet::NONZERO,
             Occupancy::InUse if self.selects_all_keys() => {
-                current - self.empty_among(current - wanted).await?
+                current - self.cluster.empty_among(current - wanted).await?
             }
             Occupancy::InUse => current,
         };
@@ -67,15 +78,30 @@ impl Run<'_> {
         }
         let refusing = current - wanted;
         let answering = self.cluster.answering_cluster(wanted - current).await?;
-        for (databases, verb, remedy) in [
-            (refusing, "refuses", "remove its database with CONFIG SET standalone-databases"),
-            (answering, "answers", bulk::MAKE_STANDALONE),
+        // Only the user's --db can move keys into database 0, which has no such setting.
+        let filled = inventory.databases() & DatabaseSet::NONZERO;
+        let remove = "remove its database with CONFIG SET standalone-databases";
+        for (databases, dependent, verb, remedy) in [
+            (refusing, inventory.emulated, "refuses", remove),
+            (answering, filled, "answers", bulk::MAKE_STANDALONE),
         ] {
+            let describe = |databases| {
+                format!(
+                    "unlike the backup's cluster, this one {verb} CLUSTER in database {databases}"
+                )
+            };
+            if !(databases & dependent).is_empty() {
+                return Err(Error::Target(format!(
+                    "{}, so an application that probes for it would not find its keys; nothing \
+                     was restored; {remedy}",
+                    describe(databases & dependent)
+                )));
+            }
             if !databases.is_empty() {
                 self.progress.warn(format!(
-                    "unlike the backup's cluster, this one {verb} CLUSTER in database \
-                     {databases}; if a restored application names its keys by that answer, as \
-                     JuiceFS does, {remedy}"
+                    "{}; if a restored application names its keys by that answer, as JuiceFS \
+                     does, {remedy}",
+                    describe(databases)
                 ));
             }
         }
@@ -103,15 +129,5 @@ impl Run<'_> {
     fn selects_all_keys(&self) -> bool {
         let only = &self.options.only;
         self.options.shard.is_none() && (only.is_empty() || only.iter().any(|it| it == b"*"))
-    }
-
-    async fn empty_among(&self, databases: DatabaseSet) -> Result<DatabaseSet, Error> {
-        let mut empty = Vec::new();
-        for database in databases.iter() {
-            if self.cluster.are_empty(DatabaseSet::from_iter([database])).await? {
-                empty.push(database);
-            }
-        }
-        Ok(empty.into_iter().collect())
     }
 }

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bulk::{Cluster, Digest, Progress, Write};
+use rdb::Entry;
 use resp::{Command, Value};
 use ring::DatabaseSet;
 
 use super::compare::{Differences, Expected, Finding, Piece};
+use super::inventory::size;
 use super::{RestoreOptions, Run};
 use crate::error::Error;
-use crate::policy::is_sharp_drop;
 
 /// How far the clock of a shard, which expires keys, may be ahead of the router's.
 const MAX_CLOCK_SKEW_MS: u64 = 30_000;
@@ -24,12 +25,15 @@ const MAX_PROBE_BYTES: usize = 256 << 10;
 
 /// How many of a backup's keys a database should have, and how many of those it has.
 #[derive(Default)]
-struct Presence {
+pub(super) struct Presence {
     expected: u64,
     found: u64,
+    /// The approximate size of the others.
+    pub(super) missing_bytes: u64,
 }
 
-/// Warns or fails if the restore would spread out one of the `sources`, which were colocated.
+/// Colocates the targets of the `sources`, which were colocated, unless the options spread them.
+/// Fails if the cluster cannot do that by itself, as on Kubernetes, or if they have keys.
 pub(super) async fn colocation(
     cluster: &Cluster,
     sources: DatabaseSet,
@@ -45,40 +49,32 @@ pub(super) async fn colocation(
     let snapshot = cluster.snapshot_for_restore(max_pause).await?;
     let colocated = snapshot.info().colocated_databases;
     snapshot.close().await;
-    match colocated.map(|colocated| wanted - colocated) {
-        Some(DatabaseSet::EMPTY) => {}
-        Some(missing) if options.require_colocation => {
-            return Err(Error::NotColocated(missing));
-        }
-        Some(missing) => progress.warn(Error::NotColocated(missing).to_string()),
-        None => progress.warn(format!(
-            "check with `ringkv status` that the cluster colocates the databases {wanted:?}"
-        )),
+    let missing = wanted - colocated.unwrap_or_default();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    if !options.require_colocation {
+        progress.warn(format!("--spread: database {missing} is no longer colocated"));
+    } else if cluster.are_empty(missing).await? && cluster.colocate(missing).await {
+        progress.warn(format!("colocated database {missing}, as in the backup"));
+    } else {
+        return Err(Error::NotColocated(missing));
     }
     Ok(())
 }
 
 impl Run<'_> {
-    /// Checks before the first write that the cluster suits the selected keys.
-    pub(super) async fn check_cluster(&self, max_pause: Duration) -> Result<(), Error> {
-        let sources = self.backup.manifest.colocated_databases;
-        colocation(self.cluster, sources, self.options, max_pause, self.progress).await
-    }
-
-    /// Checks that the target databases have exactly the `expected` contents, after all keys have
-    /// been written. A difference that clients can have caused gets only a warning.
+    /// Checks that the databases have exactly the `expected` contents. Returns the number of keys.
     pub(super) async fn check_equality(
         &self,
+        databases: DatabaseSet,
         expected: &Digest,
         start_ms: u64,
         max_pause: Duration,
-    ) -> Result<(), Error> {
-        let databases = self.options.databases.targets();
+    ) -> Result<u64, Error> {
         let mut restarts = 0;
-        let mut is_closed;
         let found = loop {
             let snapshot = self.cluster.snapshot_for_restore(max_pause).await?;
-            is_closed = snapshot.info().restoring;
             let digest = snapshot.digest_of(databases, start_ms, self.progress).await;
             snapshot.close().await;
             match digest {
@@ -92,41 +88,40 @@ impl Run<'_> {
         let expected = expected.checksum(end_ms);
         let found = found.checksum(end_ms);
         if found.hash == expected.hash {
-            return Ok(());
+            return Ok(found.keys);
         }
         let id = self.source().to_string();
         let remark = self.cluster.eviction_remark(databases).await;
-        let may_evict = !remark.is_empty();
-        let mismatch = Error::Mismatch { id, expected: expected.keys, found: found.keys, remark };
-        if is_closed {
-            return Err(mismatch);
-        }
-        let counts = Box::pin(self.survey(true)).await?;
-        let is_incomplete = |it: &Presence| {
-            is_sharp_drop(it.expected, it.found) || may_evict && it.found < it.expected
-        };
-        if counts.values().any(is_incomplete) {
-            return Err(mismatch);
-        }
-        self.progress.warn(format!(
-            "every key was restored, but the cluster differs from the backup, as it does if \
-             clients write meanwhile: it has {} keys, and the backup has {}; for an exact copy, \
-             restore into a cluster without clients",
-            found.keys, expected.keys
-        ));
-        self.judge_presence(counts).map(drop)
+        Err(Error::Mismatch { id, expected: expected.keys, found: found.keys, remark })
     }
 
-    /// Looks up every selected key in a cluster that is in use, and returns their number. Clients
-    /// may change any value and delete some keys, so only the loss of most of a database fails.
-    pub(super) async fn check_presence(&self) -> Result<u64, Error> {
+    /// Looks up every selected key after a merge, which leaves the databases to their clients. A
+    /// missing key is therefore an error only where the cluster itself may have evicted it.
+    pub(super) async fn check_presence(&self) -> Result<(), Error> {
         let has_kept_keys = self.written.get().skipped_existing > 0;
         let counts = self.survey(has_kept_keys).await?;
-        self.judge_presence(counts)
+        let evictions = self.cluster.evictions(self.options.databases.targets()).await;
+        for (database, Presence { expected, found, .. }) in counts {
+            let (database, missing) = (u32::from(database), expected.saturating_sub(found));
+            if missing > 0 && evictions.contains_key(&database) {
+                let id = self.source().id.to_string();
+                return Err(Error::KeysMissing { id, database, expected, missing });
+            }
+            if missing > 0 {
+                self.progress.warn(format!(
+                    "clients have already deleted {missing} of the {expected} keys that were \
+                     restored into database {database}, which a selective restore leaves open"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Counts the selected keys by database. With `compares_values`, warns of those that differ.
-    async fn survey(&self, compares_values: bool) -> Result<BTreeMap<u8, Presence>, Error> {
+    pub(super) async fn survey(
+        &self,
+        compares_values: bool,
+    ) -> Result<BTreeMap<u8, Presence>, Error> {
         let counts = RefCell::new(BTreeMap::new());
         let differences = RefCell::new(Differences::default());
         let look_up = async |batch: &[Write]| {
@@ -135,8 +130,7 @@ impl Run<'_> {
             }
             self.look_up(batch, &counts).await
         };
-        let read = async |rdb, ()| self.for_each_batch(rdb, &look_up).await;
-        self.backup.for_each_chunk("comparing", self.progress, |(), _| {}, (), read).await?;
+        self.read("comparing", &look_up).await?;
         for warning in differences.take().warnings(self.source().id, &self.options.databases) {
             self.progress.warn(warning);
         }
@@ -209,61 +203,42 @@ impl Run<'_> {
         differing
     }
 
-    fn judge_presence(&self, counts: BTreeMap<u8, Presence>) -> Result<u64, Error> {
-        let mut total = Presence::default();
-        for (database, Presence { expected, found }) in counts {
-            if is_sharp_drop(expected, found) {
-                let id = self.source().id.to_string();
-                let missing = expected - found;
-                return Err(Error::KeysMissing {
-                    id,
-                    database: database.into(),
-                    expected,
-                    missing,
-                });
-            }
-            total.expected += expected;
-            total.found += found;
-        }
-        let Presence { expected, found } = total;
-        if found < expected {
-            self.progress.warn(format!(
-                "the cluster has {found} of {expected} restored keys; the rest have since been \
-                 deleted or evicted"
-            ));
-        }
-        Ok(expected)
-    }
-
     async fn look_up(
         &self,
         batch: &[Write],
         counts: &RefCell<BTreeMap<u8, Presence>>,
     ) -> Result<(), Error> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
-        let mut keys = BTreeMap::<u8, Vec<&[u8]>>::new();
+        let mut keys = BTreeMap::<u8, Vec<&Entry>>::new();
         for piece in batch.iter().filter_map(Piece::of) {
             if piece.is_last
                 && piece.outlasts(end_ms)
                 && let Ok(database) = u8::try_from(piece.entry.database)
             {
-                keys.entry(database).or_default().push(&piece.entry.key);
+                keys.entry(database).or_default().push(piece.entry);
             }
         }
         for (database, keys) in keys {
-            let exists = |keys: &[&[u8]]| Command::new(&[&[&b"EXISTS"[..]][..], keys].concat());
+            let exists = |entries: &[&Entry]| {
+                let keys = entries.iter().map(|entry| &entry.key[..]);
+                Command::new(&Vec::from_iter([&b"EXISTS"[..]].into_iter().chain(keys)))
+            };
             let commands: Vec<_> = keys.chunks(MAX_LOOKUP_KEYS).map(exists).collect();
             let replies = self.cluster.pipeline(database, &commands).await?;
             let mut counts = counts.borrow_mut();
             let presence = counts.entry(database).or_default();
             presence.expected += keys.len() as u64;
-            for reply in replies {
+            for (reply, entries) in replies.into_iter().zip(keys.chunks(MAX_LOOKUP_KEYS)) {
                 let Value::Integer(found) = reply else {
                     return Err(Error::Target(format!(
                         "cannot look up the restored keys: {reply:?}; check `ringkv status`"
                     )));
                 };
-                presence.found += found.unsigned_abs().min(MAX_LOOKUP_KEYS as u64);
+                let n_keys = entries.len() as u64;
+                let found = found.unsigned_abs().min(n_keys);
+                presence.found += found;
+                let n_bytes: u64 = entries.iter().copied().map(size).sum();
+                presence.missing_bytes += n_bytes * (n_keys - found) / n_keys;
             }
         }
         Ok(())

@@ -5,7 +5,8 @@
 
 use std::fmt;
 
-use bulk::{DatabaseMap, Marker, MarkerState, Operation};
+use bulk::{Closures, DatabaseMap, Marker, MarkerState, Operation};
+use router_protocol::settings::{Closure, Purpose};
 
 use crate::layout::BackupId;
 
@@ -17,6 +18,10 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
+    pub(super) fn closure(self) -> Closure {
+        Closure::new(Purpose::Restore, &self.to_string())
+    }
+
     pub(super) fn marker(self, state: MarkerState) -> Marker {
         Marker { operation: Operation::Restore, source: self.to_string(), state }
     }
@@ -41,6 +46,7 @@ pub(super) enum Keys {
 pub(super) struct Target {
     pub(super) keys: Keys,
     pub(super) marker: Option<Marker>,
+    pub(super) closures: Closures,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +77,12 @@ impl Target {
             return Ok(Step::Write);
         }
         self.require_settled()?;
+        let closed = self.closures.matching(|_| true) & source.databases.targets();
+        let is_resumed = !self.closures.of(source.closure()).is_empty();
         match self.keys {
             Keys::Nowhere => Ok(Step::Write),
+            Keys::InTargetDatabases if is_resumed => Ok(Step::Add),
+            Keys::InTargetDatabases if !closed.is_empty() => Err(closed_by_another(closed)),
             Keys::InOtherDatabases => Ok(Step::Add),
             Keys::InTargetDatabases if is_own(MarkerState::Finished) => Ok(Step::AlreadyFinished),
             Keys::InTargetDatabases => Err(format!(
@@ -94,10 +104,18 @@ impl Target {
         };
         let alternative = match self.keys {
             Keys::Nowhere => "discard it with FLUSHALL, as the cluster has no keys",
-            _ => "restore into a new cluster",
+            _ => "give it up with FLUSHALL, which deletes all keys, or restore into a new cluster",
         };
         Err(format!("the cluster holds an unfinished {what}, or {alternative}"))
     }
+}
+
+/// The refusal to write to databases that are closed for another source.
+pub(super) fn closed_by_another(databases: ring::DatabaseSet) -> String {
+    format!(
+        "another restore or an import has closed database {databases}, and has not finished; run \
+         it again with its --id and --db, or give it up with FLUSHDB"
+    )
 }
 
 #[cfg(test)]
@@ -132,7 +150,11 @@ mod tests {
             (Some(import(Finished)), unclaimed),
         ] {
             for (keys, expected) in KEYS.into_iter().zip(steps) {
-                match (Target { keys, marker: marker.clone() }.step(own), expected) {
+                match (
+                    Target { keys, marker: marker.clone(), closures: Closures::default() }
+                        .step(own),
+                    expected,
+                ) {
                     (Err(error), Err(part)) => assert!(error.contains(part), "{error}"),
                     (step, expected) => assert_eq!(step.ok(), expected.ok(), "{marker:?}"),
                 }
@@ -141,10 +163,26 @@ mod tests {
     }
 
     #[test]
+    fn a_closed_database_is_resumed_by_its_own_restore_whatever_has_finished_before() {
+        let own = Source { id: BackupId::new(1, 1).unwrap(), databases: &one_database() };
+        let other = Source { id: BackupId::new(2, 2).unwrap(), ..own };
+        for marker in [None, Some(own.marker(Finished))] {
+            let closures = Closures::from_iter([(1, own.closure())]);
+            let target = Target { keys: Keys::InTargetDatabases, marker, closures };
+            assert_eq!(target.step(own), Ok(Step::Add));
+            assert!(target.step(other).unwrap_err().contains("FLUSHDB"));
+        }
+    }
+
+    #[test]
     fn a_marker_pins_its_backup_unless_the_restored_keys_are_gone() {
         let source = Source { id: BackupId::new(1, 1).unwrap(), databases: &one_database() };
-        let pinned =
-            |state| KEYS.map(|keys| Target { keys, marker: Some(source.marker(state)) }.pinned());
+        let pinned = |state| {
+            KEYS.map(|keys| {
+                Target { keys, marker: Some(source.marker(state)), closures: Closures::default() }
+                    .pinned()
+            })
+        };
         assert_eq!(pinned(Running), [Some(source.id); 3]);
         assert_eq!(pinned(Finished), [None, None, Some(source.id)]);
     }
