@@ -58,7 +58,7 @@ async fn no_command_reaches_a_closed_database_until_a_flush_gives_up() {
         assert!(last.starts_with('-') && last.contains("LOADING database 0"), "{commands}: {last}");
     }
     assert_eq!(cluster.send_commands("PUBLISH c m\r\nSELECT 1\r\nEXISTS k"), ":0\r\n+OK\r\n:1\r\n");
-    for path in ["kv/a", "keys?db=0"] {
+    for path in ["kv/a", "keys?database=0"] {
         let url = format!("http://127.0.0.1:{}/{path}", cluster.local.http);
         let client = http_client(&cluster);
         let response = client.send(Method::GET, &url, "".into(), TIMEOUT).await.unwrap();

@@ -46,9 +46,11 @@ pub(super) fn refusal(
 /// the rest, because only it knows which keys a script uses, and whether it writes.
 #[cold]
 fn refusal_if_closed(entry: &PipelineEntry, closed: Closed) -> Option<String> {
+    // A flush is how a client gives up, and no client can read what it removes.
+    if entry.context.is_bulk || matches!(&entry.work, Work::Walk(walk) if walk.writes()) {
+        return None;
+    }
     let has_no_database = matches!(entry.work, Work::Task(_) | Work::Lookup { .. })
         || matches!(entry.timing.command, Some(Id::Publish | Id::SPublish | Id::PubSub));
-    closed
-        .refusal(entry.context.database, false)
-        .filter(|_| !has_no_database && !entry.context.is_bulk)
+    closed.refusal(entry.context.database, false).filter(|_| !has_no_database)
 }

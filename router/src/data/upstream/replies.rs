@@ -15,6 +15,10 @@ use super::queue::{Destination, PendingRequest};
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
 use crate::shard_connection::unexpected_reply;
 
+/// Starts the reply to a command in a closed database. Unlike a shard's other LOADING replies, it
+/// refuses no range, and is meant for the client.
+const CLOSED_DATABASE: &[u8] = b"-LOADING database ";
+
 impl Upstream {
     /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
     /// Stops at a reply for which there is no memory.
@@ -95,6 +99,7 @@ impl Upstream {
                 return if start.starts_with(b"+") { Ok(()) } else { Err(unexpected_reply(start)) };
             };
             if start.starts_with(b"-")
+                && !start.starts_with(CLOSED_DATABASE)
                 && let Some(refusal) = RangeRefusal::parse(start)
             {
                 self.queue.borrow_mut().refused(refusal.range(), request.number);
