@@ -9,6 +9,7 @@ mod archiver;
 mod bulk;
 mod certs;
 mod chart_schema;
+mod closing;
 mod committed;
 mod components;
 mod dapr;

@@ -8,7 +8,7 @@ mod confined;
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 30] = [
+const ROUTES: [(&str, Role, u16); 31] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -24,6 +24,7 @@ const ROUTES: [(&str, Role, u16); 30] = [
     ("POST /add-shard", Admin, 400),
     ("POST /remove-shard", Admin, 400),
     ("POST /replication-factor", Admin, 400),
+    ("POST /colocate", Admin, 400),
     ("POST /accept-lost-replicas", Admin, 400),
     ("POST /add-server", Admin, 400),
     ("POST /remove-server", Admin, 400),
