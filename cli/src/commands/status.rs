@@ -224,7 +224,7 @@ fn discovery(standalone: DatabaseSet) -> String {
     let scope = match standalone {
         DatabaseSet::EMPTY => "answered in every database".to_owned(),
         DatabaseSet::NONZERO => "answered only in database 0".to_owned(),
-        _ if standalone.contains(0) => "refused in every database".to_owned(),
+        DatabaseSet::ALL => "refused in every database".to_owned(),
         _ => format!("refused in these databases: {standalone}"),
     };
     format!("discovery: CLUSTER is {scope}\n")

@@ -50,9 +50,9 @@ fn a_new_cluster_answers_only_in_database_0_until_its_owner_changes_that() {
     assert_eq!(answering(&cluster.local), [0]);
     until("the status says so", || cluster.run("status").contains("only in database 0"));
     let mut client = connect(cluster.local.resp);
-    for list in ["0", "16", "1,,2", "all"] {
+    for list in ["16", "1,,2", "all"] {
         let reply = client.call(&format!("CONFIG SET standalone-databases {list}"));
-        assert!(reply.contains("from 1 to 15"), "{reply}");
+        assert!(reply.contains("from 0 to 15"), "{reply}");
     }
     assert_eq!(client.call("CONFIG SET standalone-databases 3,1"), "OK");
     assert_eq!(client.call("CONFIG GET standalone-databases"), "[standalone-databases 1,3]");
@@ -118,8 +118,8 @@ fn a_backup_records_the_answers_that_clients_have_got() {
     old.restart_with_ring(|ring| ring.initial_version = None);
     old.send_commands("SET setting volume\r\nCOPY setting setting DB 2");
     let new = Cluster::start(OPTIONS);
-    assert!(warnings(&new, &back_up(&old)).contains("answers CLUSTER in database 0;"));
-    assert_eq!(answering(&new.local), [0]);
+    assert!(warnings(&new, &back_up(&old)).contains("changed standalone-databases"));
+    assert_eq!(answering(&new.local), [0; 0]);
     old.stop();
     new.stop();
 }

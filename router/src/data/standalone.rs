@@ -14,7 +14,7 @@ use crate::data::worker::Worker;
 /// The reply to CLUSTER in a listed database. To JuiceFS, an error with the words "cluster mode"
 /// would mean a cluster.
 const STANDALONE_REFUSAL: &str = "ERR This instance has cluster support disabled: this \
-    database is in standalone-databases; use database 0, or change that list with CONFIG SET";
+    database is in standalone-databases; change that list with CONFIG SET";
 
 /// Plans a CLUSTER command. Returns `None` if its reply does not depend on the list.
 pub(super) fn plan_cluster(
@@ -24,7 +24,11 @@ pub(super) fn plan_cluster(
     worker: &Rc<Worker>,
 ) -> Option<DeferredReply> {
     let config = &worker.thread.config.discovery;
-    if database == 0 || config.mode != DiscoveryMode::Auto || is_older_cluster(worker) {
+    let known = &worker.thread.router.settings;
+    // The hidden key cannot list database 0, so cluster clients never wait for its shard.
+    let is_answered =
+        database == 0 && known.is_known() && known.standalone().is_none_or(|it| !it.contains(0));
+    if is_answered || config.mode != DiscoveryMode::Auto || is_older_cluster(worker) {
         return None;
     }
     let answer = discovery.execute(Id::Cluster, command, config);

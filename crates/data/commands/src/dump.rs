@@ -137,10 +137,14 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
 /// Validates and normalizes a JSON document, and saves it at the command's key.
 fn store_document(
     ctx: &mut Context<'_>,
-    text: &[u8],
+    sent: &[u8],
     expiry_ms: Option<u64>,
 ) -> Result<(), CommandError> {
-    let text = json::normalize(text).map_err(|error| format!("{BAD_DATA}: {error}"))?;
+    let text = json::normalize(sent).map_err(|error| format!("{BAD_DATA}: {error}"))?;
+    if text != sent && !json::keeps_numbers(sent) {
+        let cause = "a number does not fit a 64-bit integer or float; store it as a string";
+        return Err(format!("{BAD_DATA}: {cause}").into());
+    }
     // A number can become longer.
     if text.len() > ctx.max_value_bytes {
         return Err(ctx.too_long(text.len()));

@@ -11,6 +11,7 @@
 
 mod budget;
 mod compare;
+mod digits;
 mod edit;
 mod error;
 mod format;
@@ -26,6 +27,7 @@ mod value;
 
 pub use budget::{Allowance, Budget, Exhausted, MAX_DEPTH, MAX_FILTER_DEPTH, MAX_PATH_BYTES};
 pub use compare::position;
+pub use digits::keeps_numbers;
 pub use edit::{Edit, Elements};
 pub use error::{Error, Syntax};
 pub use format::Format;

@@ -106,11 +106,8 @@ pub static STANDALONE: Setting = Setting {
         false => 0,
     }),
     parse: |text| match DatabaseSet::parse(text) {
-        Some(list) if !list.contains(0) => Ok(list.bits().into()),
-        _ => {
-            Err("ERR standalone-databases takes databases from 1 to 15, separated by commas; for \
-                  database 0, run the router with --discovery off")
-        }
+        Some(list) => Ok(list.bits().into()),
+        None => Err("ERR standalone-databases takes databases from 0 to 15, separated by commas"),
     },
     format: |value| DatabaseSet::from_bits(value as u16).to_string(),
 };

@@ -68,7 +68,8 @@ pub async fn prune(
     let cluster_id = only_cluster(storage, cluster_id).await?;
     let mut paths = paths(storage).await?;
     paths.retain(|path| Some(&path.cluster_id) == cluster_id.as_ref());
-    let pruning = retention.apply(&read_states(storage, paths).await?, now_ms);
+    let backups = read_states(storage, paths.clone()).await?;
+    let pruning = retention.apply(&backups, now_ms);
     // A manifest does not prove that its chunks exist, for example after an interrupted copy.
     let mut unchecked: BTreeSet<_> =
         pruning.pruned.iter().filter_map(Listed::complete).map(Complete::lineage).collect();
@@ -80,7 +81,20 @@ pub async fn prune(
     for backup in pruning.pruned.iter().filter(|_| !is_dry_run) {
         delete(storage, &backup.path).await?;
     }
+    if !is_dry_run {
+        remove_unlisted(storage, &paths, &backups).await;
+    }
     Ok(pruning)
+}
+
+/// Removes the directories that [`read_states`] has left out of `backups`, which are sorted. One
+/// after the last backup stays, because it may be about to get its first file.
+async fn remove_unlisted(storage: &Storage, paths: &[BackupPath], backups: &[Listed]) {
+    for path in paths {
+        if backups.binary_search_by(|it| it.path.cmp(path)).is_err_and(|at| at < backups.len()) {
+            storage.remove_if_empty(&path.directory()).await;
+        }
+    }
 }
 
 /// The ID of the only cluster with backups or archives that `wanted` allows, if there is any.
@@ -120,12 +134,13 @@ pub(crate) async fn prune_before(
     paths.push(newest.clone());
     // One clock that has jumped ahead, the router's or this machine's, must not expire all backups.
     let now_ms = newest.id.unix_ms().min(SystemClock::new().unix_ms());
-    let Pruning { pruned, warnings, .. } =
-        retention.apply_to_newest(&read_states(storage, paths).await?, now_ms);
+    let backups = read_states(storage, paths.clone()).await?;
+    let Pruning { pruned, warnings, .. } = retention.apply_to_newest(&backups, now_ms);
     warnings.into_iter().for_each(|warning| progress.warn(warning));
     for backup in &pruned {
         delete(storage, &backup.path).await?;
     }
+    remove_unlisted(storage, &paths, &backups).await;
     Ok(pruned.iter().map(|backup| backup.path.id).collect())
 }
 
@@ -237,7 +252,13 @@ pub(crate) async fn read_states(
     let read = |path| async move {
         let state = match read_manifest(storage, &path).await {
             Ok((manifest, _)) => State::Complete(manifest.summary()),
-            Err(Error::Unusable { defect: Defect::Missing, .. }) => State::Unfinished,
+            Err(Error::Unusable { defect: Defect::Missing, .. }) => {
+                // Some buckets keep a directory after its last file has been deleted.
+                if storage.files(&path.directory()).await?.is_empty() {
+                    return Ok(None);
+                }
+                State::Unfinished
+            }
             Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
             // Unlike an outage, a refusal may concern this backup alone.
             Err(Error::Storage { problem, .. })
@@ -247,7 +268,8 @@ pub(crate) async fn read_states(
             }
             Err(error) => return Err(error),
         };
-        Ok(Listed { path, state })
+        Ok(Some(Listed { path, state }))
     };
-    stream::iter(paths).map(read).buffered(MAX_CONCURRENT_MANIFESTS).try_collect().await
+    let states = stream::iter(paths).map(read).buffered(MAX_CONCURRENT_MANIFESTS);
+    Ok(states.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
 }

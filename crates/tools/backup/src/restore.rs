@@ -191,7 +191,7 @@ impl Run<'_> {
     async fn load_libraries(&self) -> Result<(), Error> {
         let is_partial = !self.options.databases.is_all();
         let replaces = self.options.replace_libraries || self.options.overwrite && !is_partial;
-        let policy = LibraryPolicy { replaces, is_partial, fails_on_conflict: true };
+        let policy = LibraryPolicy { replaces, is_partial };
         self.libraries.take().load(self.cluster, policy, self.progress).await?;
         Ok(())
     }

@@ -23,8 +23,6 @@ pub struct LibraryPolicy {
     pub replaces: bool,
     /// Whether only some databases are copied, so that the user may not expect a new library.
     pub is_partial: bool,
-    /// Whether a conflict is an error, rather than a warning.
-    pub fails_on_conflict: bool,
 }
 
 impl Libraries {
@@ -44,11 +42,10 @@ impl Libraries {
         &self.sources
     }
 
-    /// Loads the libraries that the cluster lacks, and returns their sources. Unless the policy
-    /// fails on a conflict, one that conflicts with a library of the cluster is left out.
+    /// Loads the libraries that the cluster lacks, and returns their sources.
     ///
     /// # Errors
-    /// The cluster is unavailable, or rejects a library that may not be left out.
+    /// The cluster is unavailable, or rejects a library, for instance because of a conflict.
     pub async fn load(
         &self,
         cluster: &Cluster,
@@ -62,7 +59,7 @@ impl Libraries {
         let missing = &self.sources - &before;
         if !(policy.replaces && replace_all(cluster, &missing).await?) {
             let conflict = load_each(cluster, missing.iter().collect(), policy.replaces).await?;
-            conflict.filter(|_| policy.fails_on_conflict).map_or(Ok(()), Err)?;
+            conflict.map_or(Ok(()), Err)?;
         }
         // The reply to a repeated request does not show whether the first attempt took effect.
         let after = cluster.libraries().await?;
@@ -74,13 +71,6 @@ impl Libraries {
         }
         for header in loaded.iter().filter(|_| policy.is_partial).map(|it| header(it)) {
             progress.warn(format!("loaded the function library {header}, for all databases"));
-        }
-        for header in missing.difference(&after).map(|it| header(it)) {
-            progress.warn(format!(
-                "left out the function library {header}, because the cluster uses its name or \
-                 that of one of its functions; --replace-libraries replaces a library of the same \
-                 name, and FUNCTION DELETE removes another"
-            ));
         }
         Ok(loaded)
     }

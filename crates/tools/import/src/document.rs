@@ -1,9 +1,9 @@
 //! Pure. Gives a source's JSON documents the text that the cluster will store, so that the two
 //! compare as equal, and finds those that it would refuse or change.
 
+use json::keeps_numbers;
 use rdb::{Entry, Item, SkipReason, Value};
 
-use crate::digits::keeps_numbers;
 use crate::summary::Unsupported;
 
 const LONG_NUMBER: &str = "the JSON document has a number that a 64-bit integer or float would \

@@ -17,7 +17,6 @@ mod cooldown;
 mod copier;
 mod cutover;
 mod difference;
-mod digits;
 mod document;
 mod elements;
 mod error;

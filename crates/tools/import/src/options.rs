@@ -32,7 +32,7 @@ impl Options {
     pub(crate) fn library_policy(&self) -> bulk::LibraryPolicy {
         let is_partial = !self.databases.is_all();
         let replaces = self.replace_libraries || self.overwrite && !is_partial;
-        bulk::LibraryPolicy { replaces, is_partial, fails_on_conflict: true }
+        bulk::LibraryPolicy { replaces, is_partial }
     }
 
     /// Warns of each database that was selected by its number, and for which `has_keys` is false.

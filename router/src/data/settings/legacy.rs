@@ -35,7 +35,7 @@ pub(super) async fn set(
     let text = (target.setting.format)(value);
     if is(&SLOW_THRESHOLD) && value != SLOW_THRESHOLD.off {
         worker.thread.request(Request::SetSlowThreshold(value)).await;
-    } else if is(&STANDALONE) {
+    } else if is(&STANDALONE) && !DatabaseSet::from_bits(value as u16).contains(0) {
         let write = Command::new(&["SET", STANDALONE_KEY, &format!("[{text}]")]);
         (worker.call_in)(MARKER_DATABASE, write, worker).await?;
         // The upgrade may have been finalized, and the key migrated, during that write.

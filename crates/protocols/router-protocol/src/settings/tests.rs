@@ -39,7 +39,7 @@ fn every_value_survives_being_formatted() {
         (&DOCUMENTS, &["yes", "no"][..]),
         (&NOTIFICATIONS, &["", "xE", "AKE"]),
         (&SLOW_THRESHOLD, &["-1", "0", "10000", "default"]),
-        (&STANDALONE, &["", "1,15"]),
+        (&STANDALONE, &["", "0,15"]),
     ] {
         for text in texts {
             assert_eq!((setting.format)((setting.parse)(text.as_bytes()).unwrap()), *text);

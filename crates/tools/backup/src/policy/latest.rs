@@ -8,7 +8,7 @@ use super::{Comparison, Complete, DAY_MS, DEFAULT_HOLD_DAYS, Listed, State, decl
 use crate::layout::{BackupId, BackupPath};
 use crate::lineage::Restoration;
 
-/// Keeps the message within the 4 KiB of a termination log.
+/// Keeps the message short. A Job's result has only its beginning.
 const MAX_CHOICES_SHOWN: usize = 10;
 
 /// The backup that `latest` means.

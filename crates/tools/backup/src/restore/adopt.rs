@@ -53,33 +53,38 @@ impl Run<'_> {
         occupancy: Occupancy,
     ) -> Result<(), Error> {
         let mut current = settings::read(self.cluster).await?.standalone_databases;
-        let manifest = &self.backup.manifest;
+        let (before, manifest) = (current, &self.backup.manifest);
         let mut wanted = manifest.standalone_databases(current, &self.options.databases);
         if occupancy == Occupancy::InUse && manifest.database_keys.first() == Some(&0) {
             // Only keys in database 0 can depend on an answer.
             wanted = wanted | current;
         }
         let next = match occupancy {
-            Occupancy::Vacant => wanted & DatabaseSet::NONZERO,
+            Occupancy::Vacant => wanted,
             Occupancy::InUse if self.selects_all_keys() => {
                 current - self.cluster.empty_among(current - wanted).await?
             }
             Occupancy::InUse => current,
         };
-        if next != current
-            && self.cluster.set_setting((&STANDALONE).into(), next.bits().into()).await?
-        {
-            self.progress.warn(format!(
-                "changed standalone-databases from '{current}' to '{next}', so that applications \
-                 which probe with CLUSTER find their keys; if the backup is of 0.3.0 or earlier \
-                 and its cluster had --discovery off, change it back with CONFIG SET"
-            ));
-            current = next;
+        // Before finalization, the list cannot have database 0.
+        for next in [next, next & DatabaseSet::NONZERO].into_iter().take_while(|it| *it != before) {
+            if self.cluster.set_setting((&STANDALONE).into(), next.bits().into()).await? {
+                self.progress.warn(format!(
+                    "changed standalone-databases from '{before}' to '{next}', so that \
+                     applications which probe with CLUSTER find their keys; if the backup is of \
+                     0.3.0 or earlier and its cluster had --discovery off, change it back with \
+                     CONFIG SET"
+                ));
+                current = next;
+                break;
+            }
         }
         let refusing = current - wanted;
         let answering = self.cluster.answering_cluster(wanted - current).await?;
-        // Only the user's --db can move keys into database 0, which has no such setting.
-        let filled = inventory.databases() & DatabaseSet::NONZERO;
+        // Whoever moves keys into database 0 with --db knows how that database answers.
+        let is_moved = self.options.databases.source(0) != Some(0);
+        let filled =
+            inventory.databases() & if is_moved { DatabaseSet::NONZERO } else { DatabaseSet::ALL };
         let remove = "remove its database with CONFIG SET standalone-databases";
         for (databases, dependent, verb, remedy) in [
             (refusing, inventory.emulated, "refuses", remove),

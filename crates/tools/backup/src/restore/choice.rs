@@ -89,8 +89,13 @@ pub async fn restore(
     let chosen = Box::pin(archive::select(storage, cluster, wanted, progress)).await?;
     let state = chosen.describe(storage).await?;
     let restored = Box::pin(run(cluster, storage, chosen, target, &selection, options, progress));
-    let restored = restored.await?;
-    if let Some(state) = state.filter(|_| !restored.already_finished)
+    let restored = restored.await;
+    // A lost shard may have had no keys.
+    let is_repair = match &restored {
+        Ok(restored) => !restored.already_finished,
+        Err(error) => options.shard.is_some() && matches!(error, Error::NothingSelected { .. }),
+    };
+    if let Some(state) = state.filter(|_| is_repair)
         && let Err(error) = Box::pin(record_repairs(cluster, &state, options)).await
     {
         progress.warn(format!(
@@ -98,7 +103,7 @@ pub async fn restore(
              say so, and must be restored with --id: {error}"
         ));
     }
-    Ok(restored)
+    restored
 }
 
 async fn run(

@@ -166,3 +166,21 @@ async fn only_an_empty_directory_is_removed() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_directory_without_files_is_no_backup() {
+    with_each_provider(async |imitation, storage| {
+        // Earlier releases have left such directories.
+        let emptied = create(&storage, 1, None).await.directory();
+        imitation.bucket().objects.clear();
+        let (old, pruned) = replace_backup(&storage, 2).await;
+        assert_eq!(pruned, []);
+        let (new, pruned) = replace_backup(&storage, 3).await;
+        assert_eq!(pruned, [old]);
+        let listed = catalog::list(&storage).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|it| it.path.id)), [new]);
+        let is_left = imitation.bucket().directories.contains(&format!("demo/{emptied}"));
+        assert_eq!(is_left, imitation.provider == Google);
+    })
+    .await;
+}

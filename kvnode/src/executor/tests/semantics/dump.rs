@@ -316,7 +316,7 @@ fn a_document_is_loaded_in_one_part() {
 fn a_refused_document_changes_nothing() {
     let mut fixture = large_fixture();
     fixture.call("SET k old");
-    for text in ["{".to_owned(), "[".repeat(200) + &"]".repeat(200)] {
+    for text in ["{".to_owned(), "1e-400".to_owned(), "[".repeat(200) + &"]".repeat(200)] {
         assert!(restore(&mut fixture, &document(&text)).starts_with("ERR Bad data format: "));
     }
     fixture.limits().max_value_bytes = 4;

@@ -3,11 +3,11 @@
 //! Valkey's JSON module keeps the text of a number, which may have more digits than a 64-bit
 //! integer or float.
 
-use json::normalize;
+use crate::normalize::normalize;
 
 /// Whether every number in this valid JSON text keeps its value when it is normalized, and every
 /// integer stays an integer. The spelling may change, as from `19.90` to `19.9`.
-pub(crate) fn keeps_numbers(text: &[u8]) -> bool {
+pub fn keeps_numbers(text: &[u8]) -> bool {
     let (mut is_in_string, mut is_escaped) = (false, false);
     let ends_number = |byte: &u8| {
         let is_quote = *byte == b'"' && !is_escaped;
