@@ -17,7 +17,7 @@ use super::{
 };
 
 #[test]
-fn damage_is_detected_and_the_restore_resumes_once_it_is_repaired() -> anyhow::Result<()> {
+fn damage_is_detected_before_a_restore_writes_or_leaves_anything_closed() -> anyhow::Result<()> {
     scenario(async {
         let (location, expected) = (tempfile::tempdir()?, contents::sample());
         let location = location.path();
@@ -46,8 +46,7 @@ fn damage_is_detected_and_the_restore_resumes_once_it_is_repaired() -> anyhow::R
         fs::remove_file(&chunks[1])?;
         require_detection(&chunks[1]).await?;
 
-        let elsewhere = tempfile::tempdir()?;
-        require_failure(backup(&target, elsewhere.path()), &["has not finished"]).await?;
+        target.client().await?.require("DBSIZE", "0").await?;
 
         fs::write(&chunks[1], intact)?;
         restore(&target, location).json().await?;

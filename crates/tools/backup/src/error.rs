@@ -116,8 +116,8 @@ pub enum Error {
     },
     /// The limit of a database that stays open would stop the restore.
     #[error(
-        "database {database} has {free} bytes left under its limit, and the missing keys need about \
-         {needed}; nothing was restored; raise --max-database-bytes or \
+        "database {database} has {free} bytes left under its limit, and the missing keys need \
+         about {needed}; nothing was restored; raise --max-database-bytes or \
          spec.router.maxDatabaseBytes, or restore the whole database into an empty one"
     )]
     NoRoom {

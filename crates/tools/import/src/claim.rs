@@ -246,7 +246,7 @@ impl<'a> Claim<'a> {
         self.heartbeat.lock().databases.clone()
     }
 
-    /// Closes and records databases before keys are written to them, so that a successor scans them.
+    /// Closes databases before keys are written to them, and records them for a successor to scan.
     pub(crate) async fn add_databases(
         &self,
         databases: impl IntoIterator<Item = u32>,
