@@ -6364,7 +6364,7 @@ spec:
                     default: latest
                     description: |-
                       The ID of a backup or restore point, as `ringkv backup list` shows it, or `latest` for the
-                      newest backup.
+                      newest of either, unless that is unclear.
                     maxLength: 128
                     type: string
                   ifExists:

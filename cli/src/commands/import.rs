@@ -360,8 +360,12 @@ fn describe(args: &ImportArgs, summary: &Summary, elapsed: Duration) -> String {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
+        let text = error.to_string();
         match error {
             Error::Target(error) => error.into(),
+            Error::StillClosed { cause, .. } => {
+                Self::with_code(Self::from(*cause).code(), anyhow::anyhow!(text))
+            }
             Error::File { .. } | Error::SkipFile { .. } => Self::storage(error.into()),
             Error::SourceUnavailable { .. }
             | Error::SourceTls { .. }

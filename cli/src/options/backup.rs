@@ -218,8 +218,12 @@ pub(crate) fn run_to_end<T>(
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
+        let text = error.to_string();
         let code = match error {
             Error::Cluster(error) => return error.into(),
+            Error::Unfinished { cause, .. } => {
+                return Self::with_code(Self::from(*cause).code(), anyhow::anyhow!(text));
+            }
             Error::Usage(_) => exit::USAGE,
             Error::Storage { problem: StorageProblem::Unavailable(_), .. } => exit::UNAVAILABLE,
             Error::Storage { .. }

@@ -90,7 +90,7 @@ fn a_restore_changes_no_answer_in_a_database_that_is_in_use() {
 }
 
 #[test]
-fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
+fn data_from_standalone_databases_is_refused_only_by_an_older_cluster() {
     let new = Cluster::start(OPTIONS);
     new.send_commands("CONFIG SET json-documents no\r\nSELECT 2\r\nSET setting volume");
     new.run("export dump.rdb");
@@ -105,7 +105,9 @@ fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
     new.send_commands("FLUSHALL");
     older.send_commands("FLUSHALL");
     assert_eq!(warnings(&new, &restore), "[]");
-    assert!(warnings(&older, &restore).contains("--discovery off"));
+    let refusal = older.command(&restore).output().unwrap();
+    assert!(!refusal.status.success());
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("--discovery off"));
     assert_eq!(answering(&new.local), [0]);
     assert_eq!(answering(&older.local), [0, 1, 2, 3]);
     new.stop();

@@ -136,15 +136,17 @@ fn a_restore_or_an_import_changes_only_what_it_reports() {
             });
             fill(client, "new", ["shop", "after_rename"], &shapes);
             let before = keys(client);
-            let is_import = command.starts_with("import");
-            if is_import {
+            let replaces =
+                command == "restore BACKUP --overwrite" || command.contains("--replace-libraries");
+            let reads_libraries = replaces || !command.contains("--only");
+            if reads_libraries {
                 assert!(!cluster.command(command).output().unwrap().status.success(), "{command}");
                 assert_eq!(
                     (keys(client), client.call("FCALL a 0")),
                     (before.clone(), "new".into())
                 );
                 assert_eq!(client.call("FUNCTION DELETE after_rename"), "OK");
-                if !command.contains("--replace-libraries") {
+                if !replaces {
                     assert_eq!(client.call("FUNCTION DELETE shop"), "OK");
                 }
             }
@@ -156,18 +158,17 @@ fn a_restore_or_an_import_changes_only_what_it_reports() {
             assert_eq!(after, expected(command, &source, before), "{context}");
             assert_eq!(report["written"], n_changed, "{context}");
 
-            if is_import {
-                assert_eq!(["FCALL a 0", "FCALL b 0"].map(|it| client.call(it)), ["old"; 2]);
-                continue;
-            }
-            let replaces =
-                command == "restore BACKUP --overwrite" || command.contains("--replace-libraries");
-            let reads_libraries = replaces || !command.contains("--only");
-            let warnings = report["warnings"].to_string();
-            assert_eq!(client.call("FCALL a 0") == "old", replaces, "{context}");
-            assert_eq!(warnings.contains("replaced the"), replaces, "{context}");
-            assert_eq!(client.call("FCALL b 0"), "new", "{context}");
-            assert_eq!(warnings.contains("before_rename"), reads_libraries, "{context}");
+            let content = if reads_libraries { "old" } else { "new" };
+            assert_eq!(
+                ["FCALL a 0", "FCALL b 0"].map(|it| client.call(it)),
+                [content; 2],
+                "{context}"
+            );
+            assert_eq!(
+                report["warnings"].to_string().contains("replaced the"),
+                replaces,
+                "{context}"
+            );
         }
     }
     cluster.stop();

@@ -42,7 +42,7 @@ impl Libraries {
         &self.sources
     }
 
-    /// Loads the libraries that the cluster lacks, and returns their sources.
+    /// Loads the libraries that the cluster lacks, all or none, and returns their sources.
     ///
     /// # Errors
     /// The cluster is unavailable, or rejects a library, for instance because of a conflict.
@@ -57,12 +57,23 @@ impl Libraries {
         }
         let before = cluster.libraries().await?;
         let missing = &self.sources - &before;
-        if !(policy.replaces && replace_all(cluster, &missing).await?) {
-            let conflict = load_each(cluster, missing.iter().collect(), policy.replaces).await?;
-            conflict.map_or(Ok(()), Err)?;
+        let taken: BTreeSet<_> = before.iter().map(|it| name(it)).collect();
+        if let Some(source) =
+            missing.iter().find(|it| !policy.replaces && taken.contains(&name(it)))
+        {
+            let reason = "the cluster has another library of that name".to_owned();
+            return Err(Error::LibraryConflict { header: header(source), reason });
         }
+        let refusal = load_all(cluster, &missing, policy.replaces).await?;
         // The reply to a repeated request does not show whether the first attempt took effect.
         let after = cluster.libraries().await?;
+        if let Some(reason) = refusal.filter(|_| !missing.is_subset(&after)) {
+            let header = Vec::from_iter(missing.iter().map(|it| header(it))).join(" or ");
+            return Err(match ErrorKind::of(&reason) {
+                ErrorKind::KeyExists => Error::LibraryConflict { header, reason },
+                _ => Error::LibraryRefused { header, reason },
+            });
+        }
         let loaded = &missing & &after;
         // A client may have changed or deleted others meanwhile.
         let names: BTreeSet<_> = loaded.iter().map(|it| name(it)).collect();
@@ -87,42 +98,21 @@ impl Cluster {
     }
 }
 
-/// Replaces libraries in one step, because a function may have moved between them. Returns whether
-/// the cluster has accepted that.
-async fn replace_all(cluster: &Cluster, sources: &BTreeSet<Bytes>) -> Result<bool, Error> {
-    let payload = rdb::functions::encode(sources);
-    let restore = Command::new(&[&b"FUNCTION"[..], b"RESTORE", &payload, b"REPLACE"]);
-    Ok(cluster.pipeline(0, &[restore]).await?.iter().find_map(error_text).is_none())
-}
-
-/// Loads libraries one at a time, and returns one of the conflicts that remain, if any. Replacing
-/// a library can free the function names that another needs, so refused ones are tried again.
-async fn load_each(
+/// Loads libraries in one step, so that a refusal changes nothing, and a function may have moved
+/// between them. Returns the cluster's error reply, if any.
+async fn load_all(
     cluster: &Cluster,
-    mut pending: Vec<&Bytes>,
+    sources: &BTreeSet<Bytes>,
     replaces: bool,
-) -> Result<Option<Error>, Error> {
-    loop {
-        let n_tried = pending.len();
-        let mut conflict = None;
-        for source in std::mem::take(&mut pending) {
-            let mut words = vec![&b"FUNCTION"[..], b"LOAD"];
-            words.extend(replaces.then_some(&b"REPLACE"[..]));
-            words.push(source);
-            let replies = cluster.pipeline(0, &[Command::new(&words)]).await?;
-            let Some(text) = replies.iter().find_map(error_text) else { continue };
-            let reason = String::from_utf8_lossy(text).into_owned();
-            let header = header(source);
-            if ErrorKind::of(text) != ErrorKind::KeyExists {
-                return Err(Error::LibraryRefused { header, reason });
-            }
-            conflict = Some(Error::LibraryConflict { header, reason });
-            pending.push(source);
-        }
-        if pending.len() == n_tried {
-            return Ok(conflict);
-        }
+) -> Result<Option<String>, Error> {
+    if sources.is_empty() {
+        return Ok(None);
     }
+    let payload = rdb::functions::encode(sources);
+    let policy: &[u8] = if replaces { b"REPLACE" } else { b"APPEND" };
+    let restore = Command::new(&[b"FUNCTION", &b"RESTORE"[..], &payload, policy]);
+    let replies = cluster.pipeline(0, &[restore]).await?;
+    Ok(replies.iter().find_map(error_text).map(|it| String::from_utf8_lossy(it).into_owned()))
 }
 
 fn name(source: &[u8]) -> Option<String> {

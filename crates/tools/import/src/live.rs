@@ -138,6 +138,10 @@ impl<'a> Importer<'a> {
         }
         self.adopt_behavior().await?;
         self.claim.start().await?;
+        let servers = self.copier.source.status.servers.iter();
+        let sources = servers.flat_map(|server| server.info.keys.keys());
+        let targets = Vec::from_iter(sources.filter_map(|it| self.options.databases.target(*it)));
+        self.claim.close(targets).await?;
         self.copy_libraries().await
     }
 
