@@ -31,6 +31,7 @@ impl Cluster {
     pub async fn cut(&self, request: &CutRequest) -> Result<(ClusterCut, bool), Error> {
         let before = self.marker().await?;
         check_no_restore(before.as_ref(), before.as_ref())?;
+        let was_filling = self.is_filling().await?;
         let body = serde_json::to_vec(request).map_err(Error::invalid)?;
         let response =
             self.send(Method::POST, "/archive/cuts", body.into()).await.map_err(give_up)?;
@@ -40,7 +41,8 @@ impl Cluster {
         }
         let after = self.marker().await?;
         check_no_restore(before.as_ref(), after.as_ref())?;
-        Ok((cut, is_during_import(before.iter().chain(&after))))
+        let is_filling = was_filling || self.is_filling().await?;
+        Ok((cut, is_filling || is_during_import(before.iter().chain(&after))))
     }
 
     /// Reads a page of at most `max_bytes`. Returns `None` if the shard no longer has the entries.

@@ -93,6 +93,11 @@ impl Cluster {
         Ok(empty.into_iter().collect())
     }
 
+    /// Whether any database is closed. A restore of selected databases sets no marker.
+    pub(crate) async fn is_filling(&self) -> Result<bool, Error> {
+        Ok(!self.closures().await?.0.is_empty())
+    }
+
     async fn is_restore_running(&self) -> Result<bool, Error> {
         let marker = self.marker().await?;
         Ok(marker.is_some_and(|it| {

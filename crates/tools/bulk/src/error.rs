@@ -161,8 +161,8 @@ pub enum Error {
     NothingSelected(String),
     /// An export would lack the keys that an import has yet to copy.
     #[error(
-        "an import into the cluster has not finished, so the export could lack keys; finish the \
-         import, or end it with `ringkv import --abandon`, which keeps the imported keys"
+        "an import or a restore into the cluster has not finished, so the export could lack keys; \
+         finish it, or end an import with `ringkv import --abandon`, which keeps the imported keys"
     )]
     ImportUnfinished,
     /// Redis would refuse the whole exported file because of this JSON document.

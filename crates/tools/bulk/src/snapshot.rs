@@ -117,6 +117,7 @@ impl Cluster {
     pub async fn snapshot(&self, max_pause: Duration) -> Result<Snapshot, Error> {
         let before = self.marker().await?;
         check_no_restore(before.as_ref(), before.as_ref())?;
+        let was_filling = self.is_filling().await?;
         let mut snapshot = self.snapshot_for_restore(max_pause).await?;
         // There is no marker until the restore Job has started.
         if snapshot.info.restoring {
@@ -128,7 +129,8 @@ impl Cluster {
             snapshot.close().await;
             return Err(error);
         }
-        snapshot.is_during_import = is_during_import(before.iter().chain(&after));
+        let is_filling = was_filling || self.is_filling().await?;
+        snapshot.is_during_import = is_filling || is_during_import(before.iter().chain(&after));
         Ok(snapshot)
     }
 
@@ -193,10 +195,11 @@ async fn create(cluster: &Cluster, request: SnapshotRequest) -> Result<ClusterSn
 
 impl Snapshot {
     /// The warning for a copy of a snapshot that [`Self::is_during_import`].
-    pub const IMPORT_WARNING: &str = "an import into the cluster had not finished when the \
-        snapshot was taken, so keys of its source may be missing";
+    pub const IMPORT_WARNING: &str = "an import or a restore into the cluster had not finished \
+        when the snapshot was taken, so keys of its source may be missing";
 
-    /// Whether an import was unfinished. Unlike a restore, that prevents no snapshot: it may follow
+    /// Whether an import, or a restore of selected databases, was unfinished. Unlike a whole
+    /// restore, that prevents no snapshot: an import may follow
     /// its source for days, or have been abandoned in a cluster that clients now use.
     pub const fn is_during_import(&self) -> bool {
         self.is_during_import

@@ -243,17 +243,7 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
-            let item = match document::normalize_item(item, self.limits.string_bytes) {
-                Ok(item) => item,
-                Err(item) => {
-                    if item.database.and_then(|it| self.databases.target(it)).is_some() {
-                        keys += 1;
-                        list.report(item)?;
-                    }
-                    continue;
-                }
-            };
-            let Some(mut item) = self.select(item) else { continue };
+            let Some(mut item) = self.admit(item, &mut list, &mut keys)? else { continue };
             hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {
                 Item::Entry(entry) if has_database(entry.database) => {
@@ -295,6 +285,24 @@ impl Input {
         let (length, crc) = (self.length, metered.crc.finalize());
         let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
         Ok(Pass { identity, keys, list, contents, libraries })
+    }
+
+    /// Normalizes and selects an item. Counts and reports a selected key that is not supported.
+    fn admit(
+        &self,
+        item: Item,
+        list: &mut SkipList,
+        n_keys: &mut u64,
+    ) -> Result<Option<Item>, Error> {
+        let unsupported = match document::normalize_item(item, self.limits.string_bytes) {
+            Ok(item) => return Ok(self.select(item)),
+            Err(unsupported) => unsupported,
+        };
+        if unsupported.database.and_then(|it| self.databases.target(it)).is_some() {
+            *n_keys += 1;
+            list.report(unsupported)?;
+        }
+        Ok(None)
     }
 
     /// Drops a key of a database that is not selected, and renumbers one that is to be written.

@@ -47,13 +47,13 @@ async fn reopen(
     let own = &worker.thread.router.settings;
     let closure = Closure::of_value(own.get(&CLOSED, selected));
     let is_restore = closure.is_some_and(|it| it.purpose == Purpose::Restore);
-    if is_restore && own.closed().to_writes == databases {
-        // Nothing is left of the restore, so its marker must not block backups.
+    if closure.is_some() && own.closed().to_writes == databases {
+        // Nothing is left of the restore or import, so its marker must not block or taint backups.
         let call =
             |name| (worker.call_in)(MARKER_DATABASE, Command::new(&[name, MARKER_KEY]), worker);
         let json = call("GET").await?;
         let marker = json.as_bytes().and_then(|json| serde_json::from_slice::<Marker>(json).ok());
-        if marker.is_some_and(Marker::is_running_restore) {
+        if marker.is_some_and(|it| it.is_unfinished() && it.is_running_restore() == is_restore) {
             call("DEL").await?;
         }
     }

@@ -45,7 +45,9 @@ pub(crate) enum Doubt {
          choose one: {choices}"
     )]
     Emptied { database: u8, choices: String },
-    #[error("has a newest state from an unfinished import, which may lack keys; choose one: {0}")]
+    #[error(
+        "has a newest state from an unfinished import or restore, which may lack keys; choose one: {0}"
+    )]
     DuringImport(String),
 }
 

@@ -118,6 +118,10 @@ impl Run<'_> {
         let settings = Box::pin(self.prepare(&inventory, occupancy, claim.max_pause)).await?;
         if let Some(running) = &claim.marker {
             require_claim(self.cluster.set_marker(target.marker.as_ref(), running).await?)?;
+            // Another restore may have been interrupted before it had claimed the cluster.
+            let closures = self.cluster.closures().await?;
+            let others = closures.matching(|_| true) - closures.of(self.source().closure());
+            self.cluster.reopen(self.cluster.empty_among(others).await?).await?;
         }
         Ok(settings)
     }

@@ -54,6 +54,15 @@ impl<'a> Search<'a, '_> {
             )));
         }
         check_is_last(&archive.timeline, flush, databases).map_err(|it| self.refuse(it))?;
+        let chosen = Chosen::Point(archive, flush.before);
+        let state = chosen.describe(self.storage).await?;
+        if state.is_some_and(|it| it.summary().is_some_and(|it| it.during_import)) {
+            return Err(self.refuse(format_args!(
+                "has a last flush during an unfinished restore or import; pass --id {} for the \
+                 state before it, or an earlier ID from `ringkv backup list`",
+                flush.before
+            )));
+        }
         self.progress.warn(format!(
             "undoing the flush of database {} between {} and {}, the last one up to {end}; the \
              writes in that period are not restored",
@@ -61,7 +70,7 @@ impl<'a> Search<'a, '_> {
             format_time(flush.before.unix_ms()),
             format_time(flush.after.unix_ms()),
         ));
-        Ok(Chosen::Point(archive, flush.before))
+        Ok(chosen)
     }
 
     /// Waits until the archive has all writes that the cluster has now, and returns that Unix time.
