@@ -41,7 +41,7 @@ async fn a_document_returns_from_a_backup_and_from_an_export() {
 
 #[tokio::test]
 async fn an_export_fails_and_names_a_document_that_redis_could_not_load() {
-    let cluster = Cluster::start("--shards 1");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 1024");
     let insert = async |database, key, n_levels| {
         let value = Value::Json(("[".repeat(n_levels) + &"]".repeat(n_levels)).into());
         let entry = Entry { value, ..string(database, key, "", None) };
@@ -60,7 +60,7 @@ async fn an_export_fails_and_names_a_document_that_redis_could_not_load() {
 
 #[test]
 fn an_export_fails_and_names_a_library_that_redis_could_not_load() {
-    let cluster = Cluster::start("--shards 1");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 1024");
     let load =
         r##"FUNCTION LOAD "#!lua name=shop\nserver.register_function('f', function() end)""##;
     assert_eq!(cluster.send_commands(load), "$4\r\nshop\r\n");

@@ -96,7 +96,7 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
             let output = cluster.command(&command).output().unwrap();
             let message = String::from_utf8_lossy(&output.stderr);
             assert!(!output.status.success() && !has_documents(&cluster), "{message}");
-            assert!(message.contains("CONFIG SET json-documents 'yes'"), "{message}");
+            assert!(message.contains("CONFIG SET json-documents@0 'yes'"), "{message}");
             continue;
         }
         let warnings = warnings(&cluster, &command);

@@ -120,7 +120,7 @@ fn a_restore_ends_as_its_job_does_and_is_refused_while_another_one_runs() {
     plugin.check("restore a --attach", 69, &["no recent restore"]);
     plugin.check("restore a --only $(A)", 74, &["restoring: 50 %", "the restore failed: damaged"]);
     let job = fs::read_to_string(&created).expect("a Job");
-    assert!(job.contains(r#""--at=latest","--only=$$(A)"]"#), "{job}");
+    assert!(job.contains(r#":5000","--only=$$(A)"]"#), "{job}");
 }
 
 #[test]

@@ -296,13 +296,13 @@ async fn a_new_lineage_records_until_when_its_data_was_archived() {
 async fn restoring_a_shard_bridges_the_loss_of_the_lineage_only_in_the_same_cluster() {
     let cluster = Cluster::start("--shards 2 --max-value-bytes 1024");
     cluster.converged();
-    cluster.send_commands("MSET a 1 b 2 c 3");
+    cluster.send_commands("MSET a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8");
     let good = run(&cluster, "backup saved");
     let selection = format!("--shard kv-0 --id {}", good["id"].as_str().unwrap());
     let key = format!("{LINEAGE_PREFIX}record");
     let loss = resp::Command::new(&["DEL", key.as_str()]);
     client(&cluster).call(MARKER_DATABASE, loss).await.unwrap();
-    run(&cluster, &format!("restore saved {selection} --only a"));
+    run(&cluster, &format!("restore saved {selection} --only ?"));
     run(&cluster, "backup saved");
     assert_fails(&cluster, "restore saved --only a", "does not descend");
 

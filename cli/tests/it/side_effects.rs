@@ -61,8 +61,10 @@ fn keys(client: &mut Client) -> Keys {
 
 /// Replaces the cluster's data. The libraries' functions `a` and `b` return `content`.
 fn fill(client: &mut Client, content: &str, libraries: [&str; 2], shapes: &[String]) {
-    client.send_all(["FLUSHALL", "FUNCTION FLUSH"]);
-    client.expect(["OK"; 2]);
+    // An import changes these settings.
+    let settings = ["CONFIG SET json-documents yes", "CONFIG SET standalone-databases 1,2"];
+    client.send_all(["FLUSHALL", "FUNCTION FLUSH"].into_iter().chain(settings));
+    client.expect(["OK"; 4]);
     for (name, function) in libraries.into_iter().zip(["a", "b"]) {
         let body =
             format!("redis.register_function('{function}', function() return '{content}' end)");

@@ -151,8 +151,14 @@ impl World {
         client.require(&command, "OK").await
     }
 
+    async fn run(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        let output = Ringkv::new(arguments).url(&self.source).output().await?;
+        ensure!(output.status.success(), "{arguments:?}: {output:?}");
+        Ok(())
+    }
+
     async fn scale(&mut self, n_shards: usize) -> anyhow::Result<()> {
-        Ringkv::new(["scale", &n_shards.to_string()]).url(&self.source).json().await?;
+        self.run(&["scale", &n_shards.to_string()]).await?;
         self.n_shards = n_shards;
         self.source.wait_settled(n_shards).await.map(drop)
     }
@@ -167,7 +173,7 @@ impl World {
         self.source
             .wait_status("the loss is reported", LOSS_TIMEOUT, |it| !it.lost.is_empty())
             .await?;
-        Ringkv::new(["accept-loss", &shard, "--yes"]).url(&self.source).json().await?;
+        self.run(&["accept-loss", &shard, "--yes"]).await?;
         self.source.wait_settled(self.n_shards).await?;
         self.is_unclear = true;
         match reaction {
