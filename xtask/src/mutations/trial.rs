@@ -171,6 +171,8 @@ fn run_program(program: &Path, arguments: &[&str], bug: Option<Bug>) -> anyhow::
     // Keep the failures that a planted bug causes out of the regression files and snapshots.
     command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
     command.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("RUST_BACKTRACE", "0");
+    // Outside Cargo, an end-to-end test has to be told where the binary is.
+    command.env("RINGKV_BIN", Build::Test.program("ringkv"));
     command.current_dir(root()).env(VARIABLE, bug.map_or("", Bug::name));
     command.output().with_context(|| format!("cannot start {}", program.display()))
 }

@@ -93,7 +93,7 @@ impl World {
             Step::Write => self.write().await?,
             Step::Flush(database) => self.flush(database).await?,
             Step::Backup => {
-                let id = text(&backup(&self.source, self.location.path()).json().await?, "id")?;
+                let id = text(&self.backup().json().await?, "id")?;
                 self.states.push(State { id, time: None, model: self.model.clone() });
             }
             Step::Rescale => {
@@ -195,15 +195,19 @@ impl World {
     async fn await_point(&mut self) -> anyhow::Result<()> {
         let archiver = match self.archiver.take() {
             Some(archiver) => archiver,
-            None => Archiver::start(backup(&self.source, self.location.path()))?,
+            None => Archiver::start(self.backup())?,
         };
         let point = self.archiver.insert(archiver).next_point(&self.source).await?;
         self.states.push(State { id: point.id, time: Some(point.time), model: self.model.clone() });
         Ok(())
     }
 
+    fn backup(&self) -> Ringkv {
+        backup(&self.source, self.location.path()).envs(planted_bug())
+    }
+
     fn restore(&self, cluster: &LocalCluster, options: &[&str]) -> Ringkv {
-        let command = restore(cluster, self.location.path()).args(options);
+        let command = restore(cluster, self.location.path()).envs(planted_bug()).args(options);
         command.arg("--scratch-dir").arg(self.scratch.path())
     }
 
@@ -278,6 +282,11 @@ impl World {
         ensure!(refusal.is_none() || may_refuse, "the flush was not undone: {refusal:?}");
         Ok(())
     }
+}
+
+/// Commands do not inherit the environment, in which `cargo xtask mutations` selects a bug.
+fn planted_bug() -> Option<(&'static str, String)> {
+    Some((planted::VARIABLE, std::env::var(planted::VARIABLE).ok()?))
 }
 
 async fn read(cluster: &LocalCluster) -> anyhow::Result<Data> {
