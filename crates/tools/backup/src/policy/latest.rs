@@ -46,7 +46,8 @@ pub(crate) enum Doubt {
     )]
     Emptied { database: u8, choices: String },
     #[error(
-        "has a newest state from an unfinished import or restore, which may lack keys; choose one: {0}"
+        "has a newest state from an unfinished import or restore, which may lack keys; \
+         choose one: {0}"
     )]
     DuringImport(String),
 }
