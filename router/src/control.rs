@@ -240,7 +240,7 @@ impl Inputs {
                     sender.clone(),
                     config,
                     Arc::clone(metrics),
-                    tables.subscribe(),
+                    tables.clone(),
                 );
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }

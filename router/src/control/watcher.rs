@@ -22,7 +22,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long even a busy shard may stay silent, since the connection may be broken all the same.
 const MAX_BUSY_TIME: Duration = Duration::from_secs(300);
 
-type Tables = tokio::sync::watch::Receiver<Arc<crate::routing::table::Table>>;
+/// Not a receiver, because a stopping router waits until none of those is left.
+type Tables = tokio::sync::watch::Sender<Arc<crate::routing::table::Table>>;
 
 /// A timeout that does not run while the shard is working on a long command. The shard's data
 /// thread cannot say so, but its admin API can.
