@@ -289,6 +289,48 @@ bugs! {
     /// A shard vouches for a key that has been written since the mark of a read.
     MarkSurvivesWrite = "mark-survives-write",
 
+    /// A run of reads keeps the replies behind one whose key may have changed.
+    RunKeepsLaterReads = "run-keeps-later-reads",
+    /// A run of reads accepts a read across shards although a key may have changed.
+    RunKeepsFlaggedRead = "run-keeps-flagged-read",
+    /// A shard answers a part before its vote is committed.
+    VoteBeforeCommit = "vote-before-commit",
+    /// A vote does not lock the keys that its part has only read.
+    VoteWithoutReadLocks = "vote-without-read-locks",
+    /// A new leader starts without the votes of its predecessor.
+    VotesNotLoaded = "votes-not-loaded",
+    /// The log of votes does not record that one has been applied.
+    FinishedVoteReturns = "finished-vote-returns",
+    /// A unit commits although a shard has not voted.
+    UnitIgnoresDecline = "unit-ignores-decline",
+    /// A router can retract a vote that recovery has counted.
+    PinnedVoteIsRetracted = "pinned-vote-is-retracted",
+    /// A part can still vote after recovery has found it missing.
+    QueryKeepsSession = "query-keeps-session",
+    /// A shard forgets a committed unit as soon as it has applied it.
+    FinishLeavesNoMarker = "finish-leaves-no-marker",
+    /// A shard answers RETRACT and QUERY before its log is on disk.
+    AnswerBeforeSync = "answer-before-sync",
+    /// A part votes after its deadline.
+    LatePartVotes = "late-part-votes",
+    /// A part uses a key that expires before its deadline.
+    PartIgnoresExpiry = "part-ignores-expiry",
+    /// A barrier holds a shard that has undecided votes.
+    BarrierIgnoresVotes = "barrier-ignores-votes",
+    /// A handoff freezes ranges that have undecided votes.
+    FreezeIgnoresVotes = "freeze-ignores-votes",
+    /// A flush passes the undecided votes of its database.
+    FlushIgnoresVotes = "flush-ignores-votes",
+    /// A shard retires although others may still ask about its units.
+    RetiresWithMarkers = "retires-with-markers",
+    /// Recovery aborts a unit because one of its shards has been lost.
+    LostShardHasNotVoted = "lost-shard-has-not-voted",
+    /// A unit keeps its votes however long its other parts take.
+    UnitWaitsForever = "unit-waits-forever",
+    /// A part adds data to a full disk.
+    PartIgnoresFullDisk = "part-ignores-full-disk",
+    /// A part votes without the messages that it has published.
+    PartDropsMessages = "part-drops-messages",
     // The remaining bugs exist only in the shards of `testing/model`; see `Bug::is_model_only`.
     /// Ownership decisions are persisted before the data that they depend on.
     DecideBeforeSync = "decide-before-sync",

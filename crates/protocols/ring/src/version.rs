@@ -19,6 +19,10 @@ pub enum Feature {
     SettingsRecord,
     /// A SCRIPT FLUSH that every router must confirm.
     ScriptFlushes,
+    /// Transactions that the shards execute, and commit by their votes.
+    Units,
+    /// A marked read of any commands, whose shard flags the results that may have changed.
+    MarkedRuns,
 }
 
 impl Feature {
@@ -26,9 +30,11 @@ impl Feature {
     #[must_use]
     pub const fn version(self) -> ClusterVersion {
         match self {
-            Self::RequestContext | Self::SettingsRecord | Self::ScriptFlushes => {
-                ClusterVersion::V0_6
-            }
+            Self::RequestContext
+            | Self::SettingsRecord
+            | Self::ScriptFlushes
+            | Self::Units
+            | Self::MarkedRuns => ClusterVersion::V0_6,
         }
     }
 }
