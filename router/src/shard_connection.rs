@@ -127,6 +127,7 @@ impl ShardConnection {
             max_value_bytes: config.value_bytes_max,
             // The rest is for the spare bytes in the buffer of each long string.
             max_reply_bytes: Some(config.reply_bytes_max() / 32 * 31),
+            numbers_replies: true,
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;

@@ -49,10 +49,6 @@ impl Lookahead {
         self.queue.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.queue.len()
-    }
-
     pub(super) const fn n_bytes(&self) -> usize {
         self.n_bytes
     }

@@ -19,6 +19,7 @@ use engine::FaultyEngine;
 use net::{Stream, TcpStream, Tls};
 use resp::{Command, Limits, ReplyDecoder, Value};
 use ring::RingRange;
+use router_protocol::execution::ExecutionTime;
 use shell::clock::SystemClock;
 use shell::drain::Drain;
 use store::{RecordKey, Store};
@@ -113,7 +114,7 @@ impl Harness {
             metrics: control.client_metrics,
             server: tokio::task::spawn_local(data.serve()),
             hello: format!(
-                "RINGKV.HELLO 1 ROUTER {} {incarnation}  RESP3 TXN 0 MICROS 5",
+                "RINGKV.HELLO 1 ROUTER {} {incarnation}  RESP3 TXN 0 MICROS 6",
                 config.cluster
             ),
             _opened: opened,
@@ -191,10 +192,14 @@ impl Client {
         self.stream.flush().await.expect("flushed");
     }
 
-    /// Returns the next reply, or `None` if the server has closed the connection.
+    /// Returns the next reply, or `None` if the server has closed the connection. It skips
+    /// execution times, which depend on the machine.
     async fn receive(&mut self) -> Option<Value> {
         loop {
             if let Some(reply) = self.decoder.decode(&mut self.input).expect("a reply") {
+                if ExecutionTime::parse(&reply).is_some() {
+                    continue;
+                }
                 return Some(Value::parse(&reply).expect("a value"));
             }
             self.input.reserve(64 << 10);
@@ -217,6 +222,13 @@ impl Client {
         }
     }
 
+    /// Asserts that the next reply answers the request with this number, out of turn.
+    async fn expect_numbered(&mut self, number: i64, reply: &str) {
+        let notice = vec![Value::Bulk(Some("ANSWERS".into())), Value::Integer(number)];
+        assert_eq!(self.receive().await, Some(Value::Push(notice)));
+        self.expect_replies(&[reply]).await;
+    }
+
     async fn expect_silence(&mut self, ms: u64) {
         let early = tokio::time::timeout(Duration::from_millis(ms), self.receive()).await;
         assert!(early.is_err(), "replied too early: {early:?}");
@@ -237,7 +249,7 @@ impl Client {
 }
 
 /// Part of the reply to a handshake.
-const WELCOME: &str = "~[Integer(5), ";
+const WELCOME: &str = "~[Integer(6), ";
 
 /// Formats a reply as `+OK`, `-ERR why`, `:1`, `$value`, `$nil` or `closed`; others use `Debug`.
 fn text_of(reply: Option<Value>) -> String {

@@ -167,6 +167,7 @@ impl Rival {
         let hello = Hello {
             max_value_bytes: usize::MAX,
             max_reply_bytes: None,
+            numbers_replies: true,
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: None,

@@ -113,6 +113,7 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
     let hello = Hello {
         max_value_bytes: usize::MAX,
         max_reply_bytes: None,
+        numbers_replies: true,
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,

@@ -28,6 +28,8 @@ pub struct Session {
     /// Whether that is only the least that the router accepts, which protects writes. Reads are
     /// then left to the router.
     pub is_reply_limit_assumed: bool,
+    /// Whether that router accepts replies out of turn.
+    pub numbers_replies: bool,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
@@ -53,6 +55,7 @@ impl Session {
             is_router: false,
             max_reply_bytes: usize::MAX,
             is_reply_limit_assumed: false,
+            numbers_replies: false,
             receipts: None,
             n_requests: 0,
             request_number: 0,
@@ -99,6 +102,7 @@ impl Session {
         self.client.unlock();
         self.max_reply_bytes = hello.reply_limit();
         self.is_reply_limit_assumed = hello.max_reply_bytes.is_none();
+        self.numbers_replies = hello.numbers_replies;
         self.is_router = true;
     }
 
@@ -112,6 +116,7 @@ impl Session {
     ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
+            self.numbers_replies = false;
             self.blocked_ranges = RangeSet::default();
         }
         self.client.execute(id, command, now_ms, check)

@@ -8,7 +8,13 @@ use super::parse_number;
 
 /// The number of the protocol between a router and a shard. Each includes the earlier ones, and
 /// those before release 0.5.0 are refused.
-const VERSION: u8 = 5;
+const OLDEST_VERSION: u8 = 5;
+/// The version that adds numbered replies.
+const NUMBERED_VERSION: u8 = 6;
+
+const fn version(numbers_replies: bool) -> u8 {
+    if numbers_replies { NUMBERED_VERSION } else { OLDEST_VERSION }
+}
 
 /// The handshake, in which a router authenticates and identifies the shard that it expects:
 /// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> <token> RESP3 TXN <value bytes> MICROS <version>
@@ -28,12 +34,15 @@ pub struct Hello<'a> {
     /// The largest reply that the router can pass on, as [`Reply::n_bytes`] measures it. A write
     /// with a larger one is refused before it commits.
     pub max_reply_bytes: Option<usize>,
+    /// Whether the router accepts replies [out of turn](crate::overtaking), with their numbers.
+    pub numbers_replies: bool,
 }
 
 impl<'a> Hello<'a> {
     /// Builds the command.
     pub fn command(&self) -> Command {
-        let (value_limit, version) = (self.max_value_bytes.to_string(), VERSION.to_string());
+        let value_limit = self.max_value_bytes.to_string();
+        let version = version(self.numbers_replies).to_string();
         let reply_limit = self.max_reply_bytes.map(|n_bytes| n_bytes.to_string());
         let token = self.token.unwrap_or_default();
         let identity =
@@ -49,13 +58,14 @@ impl<'a> Hello<'a> {
         let number = |index| usize::try_from(parse_number(command.arg(index)?)?).ok();
         let is_known = command.arg(1) == Some(b"1")
             && command.arg_is(2, "ROUTER")
-            && number(10)? >= VERSION.into();
+            && number(10)? >= OLDEST_VERSION.into();
         is_known.then_some(Self {
             cluster: command.arg(3)?,
             incarnation: command.arg(4)?,
             token: command.arg(5).filter(|token| !token.is_empty()),
             max_value_bytes: number(8)?,
             max_reply_bytes: number(11),
+            numbers_replies: number(10)? >= NUMBERED_VERSION.into(),
         })
     }
 
@@ -72,6 +82,8 @@ impl<'a> Hello<'a> {
 /// The reply to an accepted [`Hello`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Welcome {
+    /// Whether both ends know [numbered replies](Hello::numbers_replies).
+    pub numbers_replies: bool,
     /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
     /// queueing reads behind writes.
     pub replies_after_fsync: bool,
@@ -81,20 +93,25 @@ pub struct Welcome {
 }
 
 impl Welcome {
-    /// Builds the reply: the version of the connection and the two fields, as integers.
+    /// Builds the reply: the version of the connection and the other two fields, as integers.
     pub fn reply(self) -> Reply {
-        let fields = [VERSION, self.replies_after_fsync.into(), self.commits_messages.into()];
+        let version = version(self.numbers_replies);
+        let fields = [version, self.replies_after_fsync.into(), self.commits_messages.into()];
         Reply::Array(fields.map(|field| Reply::Integer(field.into())).into())
     }
 
     /// Parses the reply. Returns `None` if the handshake has failed.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let fields = Value::parse(&Bytes::copy_from_slice(reply)).ok()?;
-        let [Value::Integer(_), Value::Integer(fsync), Value::Integer(commits), ..] =
+        let [Value::Integer(version), Value::Integer(fsync), Value::Integer(commits), ..] =
             fields.as_slice()?
         else {
             return None;
         };
-        Some(Self { replies_after_fsync: *fsync == 1, commits_messages: *commits == 1 })
+        Some(Self {
+            numbers_replies: *version >= NUMBERED_VERSION.into(),
+            replies_after_fsync: *fsync == 1,
+            commits_messages: *commits == 1,
+        })
     }
 }

@@ -3,7 +3,6 @@
 //!
 //! | Encoding | Carries |
 //! |---|---|
-//! | A preceding [`INDEPENDENT`] | `is_independent` |
 //! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
 //! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
 //! | `@J` after those three, of which `T` may then be empty | `has_documents` |
@@ -17,9 +16,6 @@ use ring::{DatabaseSet, Point};
 
 use crate::{Header, RequestContext, exec, parse_exec, parse_number};
 
-/// An empty array.
-pub const INDEPENDENT: &[u8] = b"*0\r\n";
-
 /// How many arguments a wrapper adds.
 const WRAPPER_ARGUMENTS: usize = 2;
 /// The position of a mark that follows the message of a PUBLISH or SPUBLISH.
@@ -30,7 +26,7 @@ const PRIVATE_CHANNELS: &str = "P";
 /// A request that has been translated.
 #[derive(Debug)]
 pub struct Translated {
-    /// Its context, apart from `is_independent`.
+    /// Its context.
     pub header: Header,
     /// The command without wrappers and marks.
     pub command: Command,

@@ -8,8 +8,8 @@
 //! [`resume`]. Commands that span the keyspace traverse the ring in chunks ([`chunk`]). On a
 //! dedicated connection, the router long-polls for the ranges that the shard claims, which
 //! `shard_api::view` defines. Published messages arrive on a [`feed`], as do the wake-ups after an
-//! [`attempt`] at a blocking command. Replies come in the order of the requests, apart from
-//! [`overtaking`]. A request that has met a transaction's lock is followed by a [`wakeup`].
+//! [`attempt`] at a blocking command. A reply that comes out of turn has its request's number
+//! ([`overtaking`]). A request that has met a transaction's lock is followed by a [`wakeup`].
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.

@@ -25,12 +25,18 @@ fn sent(reply: &Reply) -> Bytes {
 
 #[test]
 fn handshakes_round_trip() {
-    for (token, max_reply_bytes, expected) in [
-        (None, None, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
-        (Some(&b"t"[..]), Some(8), "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 5 8"),
+    for (token, max_reply_bytes, numbers_replies, expected) in [
+        (None, None, false, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
+        (Some(&b"t"[..]), Some(8), true, "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 6 8"),
     ] {
-        let hello =
-            Hello { cluster: b"c", incarnation: b"i", token, max_value_bytes: 7, max_reply_bytes };
+        let hello = Hello {
+            cluster: b"c",
+            incarnation: b"i",
+            token,
+            max_value_bytes: 7,
+            max_reply_bytes,
+            numbers_replies,
+        };
         assert_eq!(hello.reply_limit(), max_reply_bytes.unwrap_or(24 << 20));
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
@@ -45,9 +51,12 @@ fn handshakes_round_trip() {
         let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(rest.split(' ')).collect();
         assert_eq!(Hello::parse(&Command::new(&args)).is_some(), is_accepted, "{rest}");
     }
-    let welcome = Welcome { replies_after_fsync: false, commits_messages: true };
-    assert_eq!(sent(&welcome.reply()), "*3\r\n:5\r\n:0\r\n:1\r\n");
-    assert_eq!(Welcome::parse(&sent(&welcome.reply())), Some(welcome));
+    for (numbers_replies, version) in [(false, 5), (true, 6)] {
+        let welcome =
+            Welcome { numbers_replies, replies_after_fsync: false, commits_messages: true };
+        assert_eq!(sent(&welcome.reply()), format!("*3\r\n:{version}\r\n:0\r\n:1\r\n"));
+        assert_eq!(Welcome::parse(&sent(&welcome.reply())), Some(welcome));
+    }
     assert_eq!(Welcome::parse(b"-WRONGNODE this is kv-1\r\n"), None);
 }
 

@@ -51,6 +51,7 @@ impl Executor {
         session.authenticate_router(&hello);
         self.add_router_limit(session.client.id(), Some(hello.max_value_bytes));
         let welcome = Welcome {
+            numbers_replies: hello.numbers_replies,
             replies_after_fsync: self.data.writer.store().durability() == Durability::Always,
             commits_messages: self.is_replicated(),
         };

@@ -1,7 +1,7 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
 use resp::{Command, Decoded};
-use router_protocol::{Header, legacy, overtaking};
+use router_protocol::{Header, overtaking};
 use tokio::time::Instant;
 
 use super::super::lookahead::Queued;
@@ -29,11 +29,11 @@ impl Connection {
             if must_yield {
                 break;
             }
-            let has_mark = self.session.is_router && self.input.starts_with(legacy::INDEPENDENT);
             let number = self.session.n_requests;
             let Some(input) = self.decode().transpose() else { break };
             let header = self.header.take();
-            let is_independent = has_mark || header.is_some_and(|header| header.is_independent);
+            let is_independent =
+                self.session.numbers_replies && header.is_some_and(|header| header.is_independent);
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
                 let effective = self.session.header_or_default(header);
@@ -81,8 +81,7 @@ impl Connection {
         if let Some(time) = time {
             self.output.push(0, 0, |out| time.encode(out));
         }
-        let n_overtaken = usize::from(self.held.is_some()) + self.lookahead.len();
-        self.output.push(0, 0, |out| overtaking::notice(out, n_overtaken));
+        self.output.push(0, 0, |out| overtaking::notice(out, number));
         self.push_reply(reply, batch);
         true
     }

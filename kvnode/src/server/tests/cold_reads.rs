@@ -6,7 +6,6 @@ use std::time::Duration;
 use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
 use ring::{HashTags, Point};
-use router_protocol::legacy::INDEPENDENT;
 use router_protocol::{Header, RequestContext};
 use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
@@ -177,19 +176,20 @@ fn the_commands_of_a_router_that_stops_waiting_are_dropped() {
 
 async fn send_independent(client: &mut Client, line: &str) {
     let command = resp::Command::new(&Vec::from_iter(line.split(' ')));
-    client.write(&[INDEPENDENT, command.raw()].concat()).await;
+    let header = Header { is_independent: true, ..Header::new(RequestContext::anonymous(0)) };
+    client.write(&[&header.encode()[..], command.raw()].concat()).await;
 }
 
-async fn expect_overtaking(router: &mut Client, n_overtaken: i64, reply: &str) {
-    let notice = vec![Value::Bulk(Some("OVERTAKES".into())), Value::Integer(n_overtaken)];
-    assert_eq!(router.receive().await, Some(Value::Push(notice)));
-    router.expect_replies(&[reply]).await;
-}
-
-/// Returns a router whose GET of `k0` waits for the disk. Only `k1` is in memory.
+/// Returns a router whose GET of `k0`, which is request 1, waits for the disk. Only `k1` is in
+/// memory.
 async fn waiting_router(server: &Harness) -> Client {
-    let mut router = fill(server, 3).await;
-    router.call(&server.hello).await;
+    waiting_router_after(server, &server.hello).await
+}
+
+async fn waiting_router_after(server: &Harness, hello: &str) -> Client {
+    fill(server, 3).await;
+    let mut router = server.connect().await;
+    router.call(hello).await;
     evict_and_stall(server);
     let hot = RecordKey::new(b"k1").as_bytes().to_vec();
     server.engine.faults().cached_keys = Some(HashSet::from([hot]));
@@ -203,14 +203,14 @@ fn only_independent_commands_on_cached_keys_overtake() {
     with_server(config(), async |server| {
         let mut router = waiting_router(server).await;
         send_independent(&mut router, "INCR k1").await;
-        expect_overtaking(&mut router, 1, ":2").await;
+        router.expect_numbered(2, ":2").await;
         send_independent(&mut router, "INCR k2").await;
         router.send(&["INCRBY k1 10"]).await;
         // The first GET makes the key recent.
-        for line in ["PING", "GET k1", "RINGKV.IN 0 GET k1"] {
+        for line in ["PING", "GET k1", "GET k1"] {
             send_independent(&mut router, line).await;
         }
-        expect_overtaking(&mut router, 5, "$2").await;
+        router.expect_numbered(7, "$2").await;
         server.engine.resume();
         router.expect_replies(&["$0", ":3", ":12", "+PONG", "$12"]).await;
     });
@@ -223,7 +223,7 @@ fn a_stream_of_overtaking_commands_does_not_starve_the_waiting_one() {
         for _ in 0..MAX_LOOKAHEAD_COMMANDS {
             send_independent(&mut router, "INCR k1").await;
         }
-        expect_overtaking(&mut router, 1, ":2").await;
+        router.expect_numbered(2, ":2").await;
         server.engine.resume();
         while router.receive().await.expect("a reply") != Value::Bulk(Some("0".into())) {
             send_independent(&mut router, "INCR k1").await;
@@ -239,10 +239,24 @@ fn a_range_is_not_refused_out_of_turn() {
         server.publish(range_table).await;
         send_independent(&mut router, "SET k2 new").await;
         send_independent(&mut router, "INCR k1").await;
-        expect_overtaking(&mut router, 2, ":2").await;
+        router.expect_numbered(3, ":2").await;
         server.publish(serving()).await;
         server.engine.resume();
         router.expect_replies(&["$0", "+OK"]).await;
+    });
+}
+
+#[test]
+fn the_replies_to_a_router_that_knows_no_numbers_stay_in_order() {
+    with_server(config(), async |server| {
+        let hello = server.hello.replace("MICROS 6", "MICROS 5");
+        let mut router = waiting_router_after(server, &hello).await;
+        for line in ["INCR k1", "INCR k2"] {
+            send_independent(&mut router, line).await;
+        }
+        wait_for_reads(server, 2).await;
+        server.engine.resume();
+        router.expect_replies(&["$0", ":2", ":3"]).await;
     });
 }
 
@@ -251,9 +265,7 @@ fn the_replies_to_a_direct_client_stay_in_order() {
     with_server(config(), async |server| {
         let mut client = fill(server, 2).await;
         evict_and_stall(server);
-        for line in ["GET k0", "SET k0 new", "INCR k1"] {
-            send_independent(&mut client, line).await;
-        }
+        client.send(&["GET k0", "SET k0 new", "INCR k1"]).await;
         wait_for_reads(server, 2).await;
         server.engine.resume();
         client.expect_replies(&["$0", "+OK", ":2"]).await;

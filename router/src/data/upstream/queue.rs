@@ -14,6 +14,7 @@ use receipts::Session;
 use ring::{Point, RingRange};
 use router_protocol::Header;
 use router_protocol::execution::ExecutionTime;
+use router_protocol::overtaking::Answered;
 use tokio::time::Instant;
 
 use crate::data::client::{Client, RequestOutcome};
@@ -225,9 +226,14 @@ impl Queue {
         self.written_bytes += n as u64;
     }
 
-    /// Records that the next reply overtakes this many requests.
-    pub(crate) fn on_overtaking(&mut self, n_overtaken: usize) {
-        self.n_overtaken = n_overtaken;
+    /// Records which request the next reply answers. If that is not pending, the reply has none.
+    pub(crate) fn on_overtaking(&mut self, answered: Answered) {
+        self.n_overtaken = match answered {
+            Answered::Number(number) => {
+                self.pending.binary_search_by_key(&number, |it| it.number).unwrap_or(usize::MAX)
+            }
+            Answered::Position(position) => position,
+        };
     }
 
     /// The request that the next reply belongs to.

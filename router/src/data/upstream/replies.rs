@@ -51,8 +51,8 @@ impl Upstream {
         let mut queue = self.queue.borrow_mut();
         if let Some(time) = ExecutionTime::parse(notice) {
             queue.execution_time = Some(time);
-        } else if let Some(n_overtaken) = overtaking::parse_notice(notice) {
-            queue.on_overtaking(n_overtaken);
+        } else if let Some(answered) = overtaking::parse_notice(notice) {
+            queue.on_overtaking(answered);
         } else if let Some(Wakeup::Slot(slot)) = Wakeup::parse(notice) {
             self.lock_waiters.borrow_mut().on_wakeup(slot);
         } else if notice == BYE {

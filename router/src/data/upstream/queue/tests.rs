@@ -161,13 +161,24 @@ fn a_reply_that_overtakes_does_not_count_towards_a_barrier() {
     case.push(2);
     case.on_reply(Some(range(10, 20)));
     case.push(2);
-    case.queue.on_overtaking(2);
+    case.queue.on_overtaking(Answered::Position(2));
     assert_eq!(case.queue.pop().map(|request| request.number), Some(3));
     assert_eq!(case.resumed(), 0);
     assert_eq!(case.queue.pop().map(|request| request.number), Some(1));
     assert_eq!(case.resumed(), 1);
-    case.queue.on_overtaking(2);
+    case.queue.on_overtaking(Answered::Position(2));
     assert!(case.queue.pop().is_none(), "only two requests are pending");
+}
+
+#[test]
+fn a_reply_answers_the_request_with_its_number_or_else_the_lowest() {
+    let mut case = Case::new();
+    case.push(4);
+    let answered = [Some(2), Some(3), None, Some(2), Some(4), Some(1)].map(|number| {
+        number.into_iter().for_each(|number| case.queue.on_overtaking(Answered::Number(number)));
+        case.queue.pop().map(|request| request.number)
+    });
+    assert_eq!(answered, [Some(2), Some(3), Some(0), None, None, Some(1)]);
 }
 
 const INDEPENDENT: Header =
