@@ -8,6 +8,7 @@ mod lone_writer;
 mod lookahead;
 mod memory;
 mod output;
+mod parked;
 mod prefetch;
 mod readers;
 mod recent_keys;

@@ -3,6 +3,7 @@
 mod ahead;
 mod decoding;
 mod execution;
+mod passing;
 mod pressure;
 
 use std::future::poll_fn;
@@ -30,6 +31,7 @@ use super::held::{Held, is_cancelled_by_drain, wait_held};
 use super::lookahead::Lookahead;
 use super::memory::{ConnectionMemory, Eviction, StallTimer};
 use super::output::Output;
+use super::parked::Parked;
 use super::socket::{write, write_or_read};
 use super::wakeups::Mailbox;
 use crate::encryption::TLS_REQUIRED;
@@ -74,6 +76,8 @@ pub(super) struct Connection {
     retry_rx: watch::Receiver<()>,
     /// A command that cannot run yet. Later commands wait behind it.
     held: Option<Held>,
+    /// Commands that wait for a lock. Later commands pass them.
+    parked: Parked,
     /// Commands that were decoded while an earlier one waited for the disk.
     lookahead: Lookahead,
     /// No more commands are read, because the client has finished or violated the protocol.
@@ -116,6 +120,7 @@ impl Connection {
             starved: StallTimer::default(),
             retry_rx: thread.retry_tx.subscribe(),
             held: None,
+            parked: Parked::new(&thread.config.memory.shared),
             lookahead: Lookahead::default(),
             is_closing: false,
             is_draining: false,
@@ -134,10 +139,11 @@ impl Connection {
         let token = self.drain.clone();
         let mut draining = pin!(token.signaled());
         let mut input_deadline = Instant::now();
+        self.update_parking_room();
         loop {
             self.follow_drain(&mut input_deadline);
             let turn = self.run_commands().await;
-            self.push_wakeups();
+            self.handle_wakeups();
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
             self.memory.charge_replies(self.output.held_bytes());
@@ -145,8 +151,8 @@ impl Connection {
                 let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
                 return Box::pin(serving).await.map(|()| None);
             }
-            let is_room_again = matches!(turn, Turn::Full) && self.has_output_room();
-            if matches!(turn, Turn::Yield) || is_room_again {
+            let has_more = matches!(turn, Turn::Full) || self.has_woken_request();
+            if matches!(turn, Turn::Yield) || has_more && self.has_output_room() {
                 self.yield_turn().await?;
                 continue;
             }
@@ -207,14 +213,6 @@ impl Connection {
         Ok(self.is_closing || self.input.len() != before)
     }
 
-    /// Passes on the wake-ups that this connection's commands have caused, and queues its own.
-    fn push_wakeups(&mut self) {
-        self.thread.check_locks();
-        while let Some(wakeup) = self.mailbox.wakeups.borrow_mut().pop_first() {
-            self.output.push(0, 0, |out| wakeup.encode(out));
-        }
-    }
-
     /// Lets other tasks run, and then gives a router's new commands the chance to overtake.
     async fn yield_turn(&mut self) -> io::Result<()> {
         tokio::task::yield_now().await;
@@ -245,7 +243,9 @@ impl Connection {
     /// router is notified, and is expected to close the connection itself.
     fn start_drain(&mut self) {
         self.is_draining = true;
-        if self.held.take_if(|held| is_cancelled_by_drain(&held.hold)).is_some() {
+        self.update_parking_room();
+        let is_cancelled = self.held.take_if(|held| is_cancelled_by_drain(&held.hold)).is_some();
+        if is_cancelled || !self.parked.is_empty() {
             self.reject_for_drain();
         }
         if self.session.is_router {
@@ -253,8 +253,8 @@ impl Connection {
         }
     }
 
-    /// Rejects a held command during a drain. A router is notified that neither this command nor
-    /// any later one was executed, and resends them on its next connection.
+    /// Rejects a held or parked command during a drain. A router is notified that the commands
+    /// without a reply were not executed, and resends them on its next connection.
     fn reject_for_drain(&mut self) {
         if self.session.is_router {
             self.is_closing = true;

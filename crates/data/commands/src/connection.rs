@@ -30,6 +30,8 @@ pub struct Session {
     pub is_reply_limit_assumed: bool,
     /// Whether that router accepts replies out of turn.
     pub numbers_replies: bool,
+    /// The size of the largest request that the connection has room to park, in bytes.
+    pub parking_bytes: usize,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
@@ -56,6 +58,7 @@ impl Session {
             max_reply_bytes: usize::MAX,
             is_reply_limit_assumed: false,
             numbers_replies: false,
+            parking_bytes: 0,
             receipts: None,
             n_requests: 0,
             request_number: 0,
@@ -77,6 +80,11 @@ impl Session {
     #[inline]
     pub fn has_documents(&self) -> bool {
         self.header.as_ref().map_or(self.has_documents, |header| header.has_documents)
+    }
+
+    /// Whether the running request, which is `command`, may wait in the shard while others pass it.
+    pub fn may_park(&self, command: &Command) -> bool {
+        self.numbers_replies && command.raw().len() <= self.parking_bytes
     }
 
     /// The protocol in which replies are encoded.

@@ -1,7 +1,7 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
 use resp::{Command, Decoded};
-use router_protocol::{Header, overtaking};
+use router_protocol::Header;
 use tokio::time::Instant;
 
 use super::super::lookahead::Queued;
@@ -81,8 +81,8 @@ impl Connection {
         if let Some(time) = time {
             self.output.push(0, 0, |out| time.encode(out));
         }
-        self.output.push(0, 0, |out| overtaking::notice(out, number));
-        self.push_reply(reply, batch);
+        self.push_number(number, batch);
+        self.push_bare_reply(reply, batch);
         true
     }
 }

@@ -47,15 +47,25 @@ impl Connection {
             let (decoded, prefetch_task, read_deadline) = self.next_request();
             let command = match decoded {
                 Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
-                Ok(None) => return Turn::Done,
+                Ok(None) if self.parked.is_empty() => return Turn::Done,
+                Ok(None) => {
+                    // The requests that this turn has unblocked can still join its batch.
+                    self.handle_wakeups();
+                    if self.has_woken_request() {
+                        continue;
+                    }
+                    return Turn::Done;
+                }
                 Ok(Some(Decoded::Command(command))) => command,
                 Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.client.reject_command();
+                    self.number_reply(0);
                     self.output.push(0, 0, |out| refusal.encode(out));
                     continue;
                 }
                 Err(error) => {
                     if !self.is_closing {
+                        self.number_reply(0);
                         self.output.push(0, 0, |out| error.encode(out));
                         self.is_closing = true;
                     }
@@ -95,12 +105,15 @@ impl Connection {
         Turn::Yield
     }
 
-    /// Takes the next request in turn. If it was decoded ahead, also returns its prefetch and the
-    /// deadline for that.
+    /// Takes a woken request, or else the next in turn. If that was decoded ahead, also returns its
+    /// prefetch and the deadline for that.
     #[inline]
     fn next_request(
         &mut self,
     ) -> (Result<Option<Decoded>, ProtocolError>, Option<PrefetchTask>, Option<Instant>) {
+        if self.has_woken_request() {
+            return (Ok(self.unpark().map(Decoded::Command)), None, None);
+        }
         let Some(Queued { input, header, number, prefetch_task, deadline }) = self.lookahead.pop()
         else {
             self.session.request_number = self.session.n_requests;
@@ -207,12 +220,22 @@ impl Connection {
                 });
                 self.held = Some(Held { command, hold, deadline, prefetch_task: None, prefetch });
             }
+            CommandOutcome::Parked(_) if self.is_draining => self.reject_for_drain(),
+            CommandOutcome::Parked(transaction) => self.park(transaction, command),
             CommandOutcome::WatchView(number, known) => self.reply_with_view(number, known).await,
             CommandOutcome::OpenFeed(id) => self.feed = Some(id),
         }
     }
 
+    /// Queues the reply to the running request.
+    #[inline]
     pub(super) fn push_reply(&mut self, reply: Reply, batch: BatchNo) {
+        self.number_reply(batch);
+        self.push_bare_reply(reply, batch);
+    }
+
+    /// Queues a reply that needs no number, or whose number has been queued.
+    pub(super) fn push_bare_reply(&mut self, reply: Reply, batch: BatchNo) {
         if let Reply::Error(_) = reply {
             self.thread.metrics.errors.inc();
         }
@@ -230,6 +253,7 @@ impl Connection {
     fn push_durable_reply(&mut self, reply: Reply, batch: BatchNo) {
         let durable = self.thread.executor.borrow().durable_watch();
         let Some(durable) = durable else { return self.push_reply(reply, batch) };
+        self.number_reply(0);
         let (protocol, synced) = (self.session.protocol(), *durable.borrow());
         self.output.push_reply(batch, synced, reply, protocol);
         (self.released, self.awaited_durable_batch) = (durable, Some(batch));
