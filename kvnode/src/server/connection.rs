@@ -36,6 +36,7 @@ use super::socket::{write, write_or_read};
 use super::wakeups::Mailbox;
 use crate::encryption::TLS_REQUIRED;
 use crate::executor::PublishedView;
+use passing::Unsynced;
 use pressure::Allowance;
 
 /// Minimum buffer space reserved for a read.
@@ -56,6 +57,7 @@ pub(super) struct Connection {
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     read_ahead: ReadAhead,
     output: Output,
+    unsynced: Unsynced,
     mailbox: Rc<Mailbox>,
     memory: ConnectionMemory,
     /// Total bytes received so far.
@@ -112,6 +114,7 @@ impl Connection {
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),
             output: Output::default(),
+            unsynced: Unsynced::default(),
             mailbox: thread.mailboxes.open(session.client.id()),
             memory: ConnectionMemory::new(&thread.config.memory),
             n_read: 0,
@@ -142,8 +145,10 @@ impl Connection {
         self.update_parking_room();
         loop {
             self.follow_drain(&mut input_deadline);
+            self.push_unsynced_replies();
             let turn = self.run_commands().await;
             self.handle_wakeups();
+            self.push_unsynced_replies();
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
             self.memory.charge_replies(self.output.held_bytes());
@@ -156,7 +161,8 @@ impl Connection {
                 self.yield_turn().await?;
                 continue;
             }
-            if self.is_closing && self.held.is_none() && self.output.is_empty() {
+            let has_unsynced = !self.unsynced.is_empty();
+            if self.is_closing && self.held.is_none() && self.output.is_empty() && !has_unsynced {
                 return self.close().await;
             }
             if self.is_draining && self.is_idle() {
@@ -193,6 +199,7 @@ impl Connection {
                 }
                 () = wait_held(&self.thread, self.held.as_mut(), &mut self.retry_rx),
                     if is_held => self.retry_held().await,
+                synced = self.unsynced.wait(), if has_unsynced => synced?,
                 () = self.mailbox.filled.notified(), if self.session.is_router => {}
                 () = &mut draining, if !self.is_draining => {}
                 () = self.memory.wait(check_at), if watches_memory => {}

@@ -249,16 +249,6 @@ impl Connection {
         self.push_durable_reply(reply, batch);
     }
 
-    /// Queues a reply that waits for an fsync, without requesting one.
-    fn push_durable_reply(&mut self, reply: Reply, batch: BatchNo) {
-        let durable = self.thread.executor.borrow().durable_watch();
-        let Some(durable) = durable else { return self.push_reply(reply, batch) };
-        self.number_reply(0);
-        let (protocol, synced) = (self.session.protocol(), *durable.borrow());
-        self.output.push_reply(batch, synced, reply, protocol);
-        (self.released, self.awaited_durable_batch) = (durable, Some(batch));
-    }
-
     /// Retries the held command, or fails it if its deadline has passed.
     pub(super) async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };

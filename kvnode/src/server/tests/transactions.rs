@@ -5,6 +5,7 @@ use ::transactions::{
     TransactionId, Write,
 };
 use commands::Growth;
+use receipts::{Acknowledgement, SessionId};
 use ring::Point;
 use store::{Durability, StoreConfig};
 
@@ -18,7 +19,11 @@ async fn connect_router(server: &Harness) -> Client {
 
 async fn step(router: &mut Client, request: Request) -> Response {
     router.write(&request.encode(TransactionId(1), ring::ClusterVersion::NEWEST)).await;
-    Response::decode(router.receive().await.unwrap().as_bytes().unwrap()).unwrap()
+    loop {
+        if let Value::Bulk(response) = router.receive().await.unwrap() {
+            return Response::decode(&response.unwrap()).unwrap();
+        }
+    }
 }
 
 /// Prepares the removal of a key. Returns false if the ticket has expired in between.
@@ -64,6 +69,54 @@ fn finishing_wakes_routers_and_direct_clients() {
         assert_eq!(step(&mut owner, finish(&key)).await, Response::Done);
         router.expect_replies(&["~UNLOCKED"]).await;
         client.expect_replies(&["$nil"]).await;
+    });
+}
+
+/// Returns a router with a session, and the number of its FINISH, whose fsync hangs.
+async fn router_awaiting_fsync(server: &Harness) -> (Client, i64) {
+    let mut router = connect_router(server).await;
+    let opening =
+        Acknowledgement { session: SessionId(1), number: 1, unanswered: 1, awaits_commit: true };
+    router.write(opening.command().raw()).await;
+    router.expect_replies(&["+OK"]).await;
+    let (key, mut number) = (RecordKey::new(b"a"), 4);
+    let lock_and_prepare = 2;
+    while !prepare_removal(&mut router, &key).await {
+        number += lock_and_prepare;
+    }
+    server.engine.faults().holds_syncs = true;
+    let finish = finish(&key).encode(TransactionId(1), ring::ClusterVersion::NEWEST);
+    router.write(&[&finish[..], Command::new(&["PING"]).raw()].concat()).await;
+    router.expect_numbered(number + 1, "+PONG").await;
+    (router, number)
+}
+
+fn everysec() -> Config {
+    Config { store: StoreConfig::small(Durability::EverySec), ..config() }
+}
+
+#[test]
+fn replies_pass_a_step_that_waits_for_an_fsync_but_the_last_message_does_not() {
+    with_server(everysec(), async |server| {
+        let (mut router, number) = router_awaiting_fsync(server).await;
+        router.stream.shutdown().await.unwrap();
+        server.connect().await.check(&[("PING", "+PONG")]).await;
+        server.engine.resume();
+        router.expect_numbered(number, "~$").await;
+        router.expect_replies(&["~BYE", "closed"]).await;
+    });
+}
+
+#[test]
+fn a_connection_falls_silent_while_an_fsync_hangs() {
+    with_server(everysec(), async |server| {
+        let (mut router, _) = router_awaiting_fsync(server).await;
+        skip_time(Duration::from_secs(1)).await;
+        router.send(&["PING"]).await;
+        router.expect_replies(&["~ANSWERS"]).await;
+        router.expect_silence(50).await;
+        server.engine.resume();
+        router.expect_replies(&["~$", "+PONG"]).await;
     });
 }
 
