@@ -1,4 +1,4 @@
-//! Shell. Dials a shard, performs the router handshake, and paces the attempts to reconnect.
+//! Shell. Dials a shard, performs the router handshake, opens a session, and reconnects.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -6,17 +6,22 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
+use receipts::{Acknowledgement, Session, SessionId};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
 use router_protocol::{Hello, Welcome};
 use shard_api::{Secret, Token};
 use shell::backoff::Backoff;
-use shell::rng::OsRng;
+use shell::rng::{OsRng, Rng as _};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Config;
 use crate::routing::table::ShardInfo;
+
+mod relayed;
+
+pub(crate) use relayed::RelayFeed;
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
@@ -24,48 +29,77 @@ const READ_BYTES: usize = 64 * 1024;
 pub(crate) const SPARE_BYTES: usize = 1024;
 /// How long a shard may be unreachable without a warning, as it is during a planned restart.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
+/// The longest delay after a refused connection. Such an attempt costs little, and a restarted
+/// replica may become leader at the same address, which leaves the routing table unchanged.
+const MAX_DELAY_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 
-/// Opens the successive connections of one reconnect loop.
+/// Opens successive connections to a shard.
 pub(crate) struct Dialer<'a> {
     config: &'a Config,
     reply_limits: Limits,
     backoff: Backoff,
     logged: LoggedFailures,
-}
-
-/// Why a connection could not be opened.
-pub(crate) enum DialError {
-    /// The handshake did not complete within [`Config::shard_timeout`].
-    TimedOut,
-    Failed(io::Error),
-}
-
-impl From<DialError> for io::Error {
-    fn from(error: DialError) -> Self {
-        match error {
-            DialError::TimedOut => io::ErrorKind::TimedOut.into(),
-            DialError::Failed(error) => error,
-        }
-    }
+    /// Whether [`Self::connect`] opens a session on each connection, as writes need (ADR 62).
+    pub(crate) opens_sessions: bool,
+    /// The longest delay before the next attempt.
+    pub(crate) max_delay: Duration,
 }
 
 impl<'a> Dialer<'a> {
     pub(crate) fn new(config: &'a Config, reply_limits: Limits, backoff: Backoff) -> Self {
-        Self { config, reply_limits, backoff, logged: LoggedFailures::default() }
+        let (logged, max_delay) = (LoggedFailures::default(), Duration::ZERO);
+        Self { config, reply_limits, backoff, logged, opens_sessions: false, max_delay }
+    }
+
+    /// Dials until it succeeds, with a delay before all but the dialer's first attempt. It can be
+    /// cancelled. `on_failure` learns of each failure, and whether that is worth logging.
+    pub(crate) async fn connect(
+        &mut self,
+        shard: &ShardInfo,
+        cluster: &str,
+        mut on_failure: impl FnMut(&io::Error, bool),
+    ) -> ShardConnection {
+        loop {
+            let max_delay = std::mem::replace(&mut self.max_delay, Duration::MAX);
+            if !max_delay.is_zero() {
+                sleep(self.next_delay().min(max_delay)).await;
+            }
+            let error = match self.open(shard, cluster).await {
+                Ok(connection) => return connection,
+                Err(error) => error,
+            };
+            if error.kind() == io::ErrorKind::ConnectionRefused {
+                self.max_delay = MAX_DELAY_AFTER_REFUSAL;
+            }
+            on_failure(&error, self.should_log(&error));
+        }
+    }
+
+    /// Connects, and opens a session if one is wanted.
+    async fn open(&self, shard: &ShardInfo, cluster: &str) -> io::Result<ShardConnection> {
+        let new_session = || self.opens_sessions.then(|| Session::new(SessionId(OsRng.next_u64())));
+        let mut connection = self.dial(shard, cluster).await?;
+        connection.session = new_session();
+        let next = connection.n_calls;
+        let opening = connection.session.as_mut().and_then(|it| it.acknowledge(next, next));
+        let Some(opening) = opening else { return Ok(connection) };
+        let opening = Acknowledgement { awaits_commit: true, ..opening }.command();
+        let Ok(reply) = timeout(self.config.shard_timeout, connection.call(&opening)).await else {
+            // A shard whose disk hangs can still serve reads, so do not wait for it again. The
+            // first acknowledgement opens this session.
+            let session = new_session();
+            return Ok(ShardConnection { session, ..self.dial(shard, cluster).await? });
+        };
+        let reply = reply?;
+        if reply.starts_with(b"+") { Ok(connection) } else { Err(unexpected_reply(&reply)) }
     }
 
     /// Makes one attempt to connect to a shard of the cluster with this ID.
-    pub(crate) async fn dial(
-        &self,
-        shard: &ShardInfo,
-        cluster: &str,
-    ) -> Result<ShardConnection, DialError> {
-        let opened =
-            timeout(self.config.shard_timeout, self.dial_without_timeout(shard, cluster)).await;
-        opened.map_err(|_| DialError::TimedOut)?.map_err(DialError::Failed)
+    async fn dial(&self, shard: &ShardInfo, cluster: &str) -> io::Result<ShardConnection> {
+        timeout(self.config.shard_timeout, self.dial_without_timeout(shard, cluster)).await?
     }
 
-    /// Like [`Self::dial`], for a caller that has a timeout of its own.
+    /// Makes one attempt, for a caller that has a timeout of its own.
     pub(crate) async fn dial_without_timeout(
         &self,
         shard: &ShardInfo,
@@ -98,6 +132,8 @@ pub(crate) struct ShardConnection {
     pub(crate) decoder: ReplyDecoder,
     pub(crate) input: BytesMut,
     pub(crate) welcome: Welcome,
+    /// The session under which its writes get receipts.
+    pub(crate) session: Option<Session>,
     /// How many commands [`Self::call`] has sent.
     pub(crate) n_calls: u64,
 }
@@ -117,7 +153,7 @@ impl ShardConnection {
         let stream = access.tls.connect_stream(&shard.address).await?;
         let welcome = Welcome::default();
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
-        let mut connection = Self { stream, decoder, input, welcome, n_calls: 0 };
+        let mut connection = Self { stream, decoder, input, welcome, session: None, n_calls: 0 };
         let incarnation = incarnation.to_string();
         let token = access.token.as_ref().map(Token::primary);
         let hello = Hello {

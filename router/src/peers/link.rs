@@ -2,12 +2,12 @@
 //! passes messages between routers. The connection is a feed without subscriptions.
 
 use std::collections::BTreeMap;
-use std::future::{pending, poll_fn};
+use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -16,23 +16,18 @@ use ring::Point;
 use router_protocol::feed::{self, Event, MAX_RELAYED_BYTES};
 use serde::{Deserialize, Serialize};
 use shell::backoff::Backoff;
-use shell::rng::{OsRng, Rng as _};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::Instant;
 
 use super::message::{Request, Response};
 use super::roster::{Presence, Roster};
 use super::{Envelope, Inbox, OtherRouters, Peers, merge};
 use crate::Config;
 use crate::routing::table::{Owner, ShardInfo, Table};
-use crate::shard_connection::{Dialer, ShardConnection, unexpected_reply};
+use crate::shard_connection::{Dialer, RelayFeed};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
-/// How often the router checks that the relay responds.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Further requests share a write until it has this many bytes.
-const BATCH_BYTES: usize = 64 << 10;
 
 /// What one router sends to another. The number matches a response to its request.
 #[derive(Serialize, Deserialize)]
@@ -80,16 +75,24 @@ pub(crate) async fn run(
             let Location::At { shard, cluster } = &location else { return pending::<()>().await };
             let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
             loop {
-                let mut link = Link::new(&peers, &config, &mut roster);
-                let Err(error) = link.run(&dialer, shard, cluster, &mut outbox).await;
                 // The workers' connections to the same shard report its failures.
+                let connection = dialer.connect(shard, cluster, |_, _| {}).await;
+                let mut link = Link {
+                    peers: &peers,
+                    config: &config,
+                    roster: &mut roster,
+                    has_joined: false,
+                    feed: RelayFeed::open(connection, &config, config.shard_timeout),
+                    last_number: 0,
+                    sent: BTreeMap::new(),
+                    received: FuturesUnordered::new(),
+                };
+                let Err(error) = link.run(&mut outbox).await;
                 tracing::debug!(%shard, %error, "the connection to the relay has closed");
                 if link.has_joined {
                     dialer.reset();
                 }
-                drop(link);
                 peers.other_routers.send_replace(OtherRouters::Unknown);
-                sleep(dialer.next_delay()).await;
             }
         };
         tokio::select! {
@@ -110,7 +113,7 @@ struct Link<'a> {
     config: &'a Config,
     roster: &'a mut Roster,
     has_joined: bool,
-    output: BytesMut,
+    feed: RelayFeed<'a>,
     last_number: u64,
     /// The requests that await a response, by the ID of their router and their number.
     sent: BTreeMap<(u64, u64), Envelope>,
@@ -119,78 +122,43 @@ struct Link<'a> {
     received: FuturesUnordered<LocalBoxFuture<'static, (u64, u64, Response)>>,
 }
 
-impl<'a> Link<'a> {
-    fn new(peers: &'a Peers, config: &'a Config, roster: &'a mut Roster) -> Self {
-        Self {
-            peers,
-            config,
-            roster,
-            has_joined: false,
-            output: BytesMut::new(),
-            last_number: 0,
-            sent: BTreeMap::new(),
-            received: FuturesUnordered::new(),
-        }
-    }
-
-    /// Connects, and exchanges messages until the connection fails.
-    async fn run(
-        &mut self,
-        dialer: &Dialer<'_>,
-        shard: &ShardInfo,
-        cluster: &str,
-        outbox: &mut Inbox,
-    ) -> io::Result<std::convert::Infallible> {
-        let Config { access, shard_timeout, .. } = self.config;
-        let mut connection = dialer.dial(shard, cluster).await?;
-        self.output.extend_from_slice(feed::open(OsRng.next_u64()).raw());
-        self.push(&feed::Request::Start(None));
-        self.push(&feed::Request::Join(self.peers.id));
-        let mut heard_at = Instant::now();
-        let mut heartbeat_at = heard_at + HEARTBEAT_INTERVAL;
+impl Link<'_> {
+    /// Exchanges messages until the connection fails.
+    async fn run(&mut self, outbox: &mut Inbox) -> io::Result<Infallible> {
+        self.feed.push(&feed::Request::Join(self.peers.id));
         loop {
-            // A shard keeps reading a feed while it writes, so this cannot deadlock.
-            let output = std::mem::take(&mut self.output);
-            timeout(*shard_timeout, connection.send(&output)).await??;
+            self.feed.flush().await?;
             tokio::select! {
                 biased;
-                () = sleep_until(heartbeat_at) => {
-                    if heartbeat_at > heard_at + HEARTBEAT_INTERVAL + *shard_timeout {
-                        return Err(io::ErrorKind::TimedOut.into());
-                    }
-                    if connection.awaits_upgrade(&access.tls) {
-                        return Err(io::Error::other("reconnecting with TLS"));
-                    }
-                    heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
-                    self.on_heartbeat();
-                }
                 Some((router, number, response)) = self.received.next() => {
                     self.send(router, &Message::Response(number, response));
                 }
                 Some(envelope) = outbox.recv(), if self.has_joined => {
                     self.forward(envelope);
-                    while self.output.len() < BATCH_BYTES && let Ok(envelope) = outbox.try_recv() {
+                    while self.feed.has_room() && let Ok(envelope) = outbox.try_recv() {
                         self.forward(envelope);
                     }
                 }
-                read = poll_fn(|cx| connection.poll_read(false, cx)) => {
-                    read?;
-                    heard_at = Instant::now();
-                    self.handle_events(&mut connection)?;
-                }
+                event = self.feed.receive() => match event? {
+                    None => self.on_heartbeat(),
+                    Some(Event::Routers(routers)) => {
+                        self.has_joined = true;
+                        self.roster.update(&routers, Instant::now());
+                        self.sent.retain(|(router, _), _| routers.contains(router));
+                        self.publish_routers();
+                    }
+                    Some(Event::Relayed { from, payload }) => self.on_message(from, &payload),
+                    Some(_) => {}
+                },
             }
         }
-    }
-
-    fn push(&mut self, request: &feed::Request) {
-        self.output.extend_from_slice(&request.encode());
     }
 
     /// Queues a message, unless the relay would refuse it. Its request then times out.
     fn send(&mut self, to: u64, message: &Message<&Request>) {
         let payload = serde_json::to_vec(message).ok();
         if let Some(payload) = payload.filter(|payload| payload.len() <= MAX_RELAYED_BYTES) {
-            self.push(&feed::Request::Relay { to, payload: payload.into() });
+            self.feed.push(&feed::Request::Relay { to, payload: payload.into() });
         }
     }
 
@@ -209,30 +177,12 @@ impl<'a> Link<'a> {
     }
 
     fn on_heartbeat(&mut self) {
-        self.push(&feed::Request::Sync(0));
         let now = Instant::now();
         self.sent.retain(|_, envelope| now < envelope.deadline);
         if self.has_joined {
             self.roster.expire(now);
             self.publish_routers();
         }
-    }
-
-    fn handle_events(&mut self, connection: &mut ShardConnection) -> io::Result<()> {
-        let ShardConnection { decoder, input, .. } = connection;
-        while let Some(frame) = decoder.decode(input).map_err(io::Error::other)? {
-            match Event::parse(&frame).ok_or_else(|| unexpected_reply(&frame))? {
-                Event::Routers(routers) => {
-                    self.has_joined = true;
-                    self.roster.update(&routers, Instant::now());
-                    self.sent.retain(|(router, _), _| routers.contains(router));
-                    self.publish_routers();
-                }
-                Event::Relayed { from, payload } => self.on_message(from, &payload),
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     fn on_message(&mut self, from: u64, payload: &[u8]) {

@@ -18,9 +18,9 @@ use tokio::time::{Sleep, sleep};
 
 use super::Messaging;
 use super::coverage::Coverage;
+use crate::data::channel::MOVED_TIMEOUT;
 use crate::data::output::Output;
 use crate::data::thread::Thread;
-use crate::data::upstream::MOVED_TIMEOUT;
 use crate::memory::{Account, Denied, Need, Usage};
 use crate::routing::table::ShardInfo;
 use crate::shard_connection::{Dialer, ShardConnection, reallocate, unexpected_reply};
@@ -93,32 +93,29 @@ impl Feed {
         let thread = &messaging.thread;
         let mut dialer = Dialer::new(&thread.config, thread.reply_limits(), BACKOFF);
         loop {
-            let shard = moves.borrow_and_update().clone();
+            let shard = moves.borrow().clone();
             let cluster = Arc::clone(&messaging.table.borrow().cluster_id);
-            let opened = tokio::select! {
+            let mut connection = tokio::select! {
                 biased;
-                _ = moves.changed() => continue,
-                opened = dialer.dial(&shard, &cluster) => opened,
-            };
-            // The worker's other connections to the shard report a failure to connect.
-            if let Ok(mut connection) = opened {
-                self.connected_to.replace(Some(shard.clone()));
-                self.output.replace(Some(Output::default()));
-                self.send(feed::open(self.id).raw());
-                messaging.on_connected(&self);
-                let error = self.drive(&mut connection, &messaging).await;
-                tracing::debug!(%shard, %error, "a feed has closed");
-                if self.coverage.borrow().is_started() {
+                _ = moves.changed() => {
                     dialer.reset();
+                    dialer.max_delay = Duration::ZERO;
+                    continue;
                 }
-                self.output.take();
-                messaging.on_closed(&self);
+                // The worker's other connections to the shard report a failure to connect.
+                connection = dialer.connect(&shard, &cluster, |_, _| {}) => connection,
+            };
+            self.connected_to.replace(Some(shard.clone()));
+            self.output.replace(Some(Output::default()));
+            self.send(feed::open(self.id).raw());
+            messaging.on_connected(&self);
+            let error = self.drive(&mut connection, &messaging).await;
+            tracing::debug!(%shard, %error, "a feed has closed");
+            if self.coverage.borrow().is_started() {
+                dialer.reset();
             }
-            tokio::select! {
-                biased;
-                _ = moves.changed() => dialer.reset(),
-                () = sleep(dialer.next_delay()) => {}
-            }
+            self.output.take();
+            messaging.on_closed(&self);
         }
     }
 

@@ -1,12 +1,15 @@
 //! Shell. Receives a reply that needs memory from the budget, piece by piece.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use resp::{PIECE_BYTES, ProtocolError, ReplyDecoder, Rope};
 use tokio::time::Instant;
 
-use super::queue::{Destination, Queue};
+use super::Destination;
+use super::lost::client_of;
+use crate::data::channel::Queue;
 use crate::data::client::{Delay, Dropped, Piece, ReplyAdmission, RequestOutcome};
 use crate::shard_connection::{SPARE_BYTES, reallocate};
 
@@ -35,7 +38,7 @@ enum State {
 pub(super) struct Source<'a> {
     pub(super) decoder: &'a mut ReplyDecoder,
     pub(super) input: &'a mut BytesMut,
-    pub(super) queue: &'a mut Queue,
+    pub(super) queue: &'a mut Queue<Destination>,
     pub(super) now: Instant,
 }
 
@@ -139,18 +142,25 @@ impl Incoming {
     }
 
     /// Asks for the memory of the next piece. If it returns false, the reply waits or is skipped.
-    fn admit(&mut self, n_bytes: usize, elements: &[u8], queue: &mut Queue, now: Instant) -> bool {
+    fn admit(
+        &mut self,
+        n_bytes: usize,
+        elements: &[u8],
+        queue: &mut Queue<Destination>,
+        now: Instant,
+    ) -> bool {
         if queue.peek().is_some_and(|request| request.is_dropped) {
             self.skip(Dropped::Repeat);
             return false;
         }
         let Destination { client, sequence, part } = self.to.clone();
         let piece = Piece { sequence, part, n_bytes, elements };
+        let is_own = |request: &_| client_of(request) == Some(Rc::as_ptr(&client));
         let delay = match self.state {
             State::Waiting { since, tried_at } => Some(Delay {
                 waited: now - since,
                 since_last_try: now - tried_at,
-                others_waited: queue.oldest_of_others(&client).map(|queued_at| now - queued_at),
+                others_waited: queue.iter().find(|it| !is_own(it)).map(|it| now - it.queued_at),
             }),
             _ => None,
         };
@@ -167,7 +177,8 @@ impl Incoming {
             }
             ReplyAdmission::Drop(dropped) => {
                 if let Dropped::Repeat = dropped {
-                    queue.drop_replies(&client);
+                    // If only the first were repeated, it could return a newer value than the rest.
+                    queue.drop_replies(is_own);
                     // The reply may take long to end, and a write must not be sent behind it.
                     client.state.borrow_mut().retry.stall();
                 }

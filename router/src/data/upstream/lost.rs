@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use planted::Bug;
-use receipts::{Fate, Session, Settle, Settlement};
+use receipts::{Fate, Settle, Settlement};
 use router_protocol::RangeRefusal;
 use tokio::time::Instant;
 
-use super::queue::{Destination, LostRequests, PendingRequest};
+use super::Destination;
+use crate::data::channel::{Channel, LostRequests, PendingRequest};
 use crate::data::client::{Client, PipelineEntry, RequestOutcome};
-use crate::data::receipts::settle;
 use crate::data::thread::Thread;
-use crate::error_replies::{outcome_unknown, reply_lost, reply_not_kept};
+use crate::error_replies::{error_reply, outcome_unknown, reply_lost, reply_not_kept};
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
 
@@ -22,7 +22,6 @@ use crate::routing::wait_reason::WaitReason;
 pub(super) struct LostConnection {
     pub(super) thread: Rc<Thread>,
     pub(super) shard: ShardInfo,
-    pub(super) cluster_id: Arc<str>,
     /// See [`router_protocol::Welcome::commits_messages`].
     pub(super) commits_messages: bool,
     /// If the shard may have crashed, when the connection was opened.
@@ -33,9 +32,8 @@ pub(super) struct LostConnection {
 impl LostConnection {
     /// Gives every request its outcome. Those of clients that have sent writes wait for the shard's
     /// receipts, if it keeps any.
-    pub(super) fn resolve(self, lost: LostRequests) {
+    pub(super) fn resolve(self, lost: LostRequests<Destination>, channel: &Channel<Destination>) {
         let LostRequests { sent, unsent, session, silent_since } = lost;
-        let session = session.and_then(Session::id);
         let writes = sent.iter().filter(|request| request.writes && session.is_some());
         let writers: BTreeSet<_> = writes.filter_map(client_of).collect();
         let (in_doubt, others): (Vec<_>, Vec<_>) = sent
@@ -57,18 +55,14 @@ impl LostConnection {
         deliver(outcomes);
         let Some((session, first)) = session.zip(in_doubt.first()) else { return };
         let request = Settle { session, from: first.number };
-        tokio::task::spawn_local(async move {
-            let Self { thread, shard, cluster_id, .. } = &self;
-            let settlement = settle(thread, shard, cluster_id, request, silent_since).await;
-            deliver(self.outcomes(in_doubt, &settlement));
-        });
+        channel.settle(request, silent_since, move |it| deliver(self.outcomes(in_doubt, it)));
     }
 
     /// A request without effect is sent again, unless a later one of its client may have run: it
     /// must not take effect after that one, nor observe it.
     fn outcomes(
         &self,
-        sent: Vec<PendingRequest>,
+        sent: Vec<PendingRequest<Destination>>,
         settlement: &Settlement,
     ) -> Vec<(Destination, RequestOutcome)> {
         let name = &self.shard.name;
@@ -105,7 +99,7 @@ impl LostConnection {
     }
 
     /// Without a journal, a plain PUBLISH commits nothing, so it may have run without a receipt.
-    fn fate(&self, request: &PendingRequest, settlement: &Settlement) -> Fate {
+    fn fate(&self, request: &PendingRequest<Destination>, settlement: &Settlement) -> Fate {
         let is_uncommitted = |to: &Destination| {
             let state = to.client.state.borrow();
             !self.commits_messages
@@ -129,12 +123,21 @@ impl LostConnection {
     }
 }
 
+impl PendingRequest<Destination> {
+    /// The outcome of a request that must no longer start, because its client has given up or has
+    /// lost an earlier command. Only for a request whose shard is unavailable.
+    pub(super) fn refusal(&self) -> Option<RequestOutcome> {
+        let error = self.destination.as_ref()?.client.refusal_of(self.queued_at)?;
+        Some(RequestOutcome::Reply(error_reply(error).into()))
+    }
+}
+
 const fn retry() -> RequestOutcome {
     RequestOutcome::Retry(WaitReason::ConnectionLost)
 }
 
 /// Identifies the client of a request. The router's own requests have none.
-fn client_of(request: &PendingRequest) -> Option<*const Client> {
+pub(super) fn client_of(request: &PendingRequest<Destination>) -> Option<*const Client> {
     request.destination.as_ref().map(|to| Rc::as_ptr(&to.client))
 }
 

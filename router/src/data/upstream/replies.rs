@@ -9,9 +9,9 @@ use router_protocol::execution::ExecutionTime;
 use router_protocol::wakeup::Wakeup;
 use router_protocol::{BYE, RangeRefusal, overtaking};
 
-use super::Upstream;
 use super::incoming::{Incoming, Source};
-use super::queue::{Destination, PendingRequest};
+use super::{Destination, Upstream};
+use crate::data::channel::PendingRequest;
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
 use crate::shard_connection::unexpected_reply;
 
@@ -37,7 +37,8 @@ impl Upstream {
                 }
                 None if input.is_empty() || decoder.needed_bytes(input) <= PIECE_BYTES => break,
                 whole => {
-                    let to = self.queue.borrow().peek().and_then(|it| it.destination.clone());
+                    let to =
+                        self.channel.queue.borrow().peek().and_then(|it| it.destination.clone());
                     self.incoming.replace(Some(Incoming::new(to.ok_or_else(unsolicited)?, whole)));
                     is_between_replies = self.receive(decoder, input)?;
                 }
@@ -48,7 +49,7 @@ impl Upstream {
     }
 
     fn on_notice(&self, notice: &[u8]) {
-        let mut queue = self.queue.borrow_mut();
+        let mut queue = self.channel.queue.borrow_mut();
         if let Some(time) = ExecutionTime::parse(notice) {
             queue.execution_time = Some(time);
         } else if let Some(answered) = overtaking::parse_notice(notice) {
@@ -65,7 +66,7 @@ impl Upstream {
     /// Whether the next reply can be delivered without asking the budget. A refusal always can,
     /// because its range would never be resumed if it were dropped.
     fn has_room_for(&self, reply: &Bytes) -> bool {
-        let queue = self.queue.borrow();
+        let queue = self.channel.queue.borrow();
         let to = queue.peek().and_then(|request| request.destination.as_ref());
         to.is_some_and(|to| {
             let state = to.client.state.borrow();
@@ -77,9 +78,9 @@ impl Upstream {
     #[cold]
     fn receive(&self, decoder: &mut ReplyDecoder, input: &mut BytesMut) -> io::Result<bool> {
         let outcome = {
-            let queue = &mut *self.queue.borrow_mut();
+            let queue = &mut *self.channel.queue.borrow_mut();
             let Some(incoming) = &mut *self.incoming.borrow_mut() else { return Ok(true) };
-            let mut source = Source { decoder, input, queue, now: self.thread.now() };
+            let mut source = Source { decoder, input, queue, now: self.channel.thread.now() };
             incoming.advance(&mut source).map_err(io::Error::other)?
         };
         let Some(outcome) = outcome else { return Ok(false) };
@@ -89,7 +90,7 @@ impl Upstream {
 
     #[inline]
     fn deliver(&self, mut outcome: RequestOutcome) -> io::Result<()> {
-        let mut queue = self.queue.borrow_mut();
+        let mut queue = self.channel.queue.borrow_mut();
         let request = queue.pop().ok_or_else(unsolicited)?;
         let time = queue.execution_time.take();
         drop(queue);
@@ -102,20 +103,20 @@ impl Upstream {
                 && !start.starts_with(CLOSED_DATABASE)
                 && let Some(refusal) = RangeRefusal::parse(start)
             {
-                self.queue.borrow_mut().refused(refusal.range(), request.number);
+                self.channel.queue.borrow_mut().refused(refusal.range(), request.number);
                 let waiters = &mut *self.lock_waiters.borrow_mut();
                 match refusal {
                     RangeRefusal::Locked(slot) => waiters.add_refused(slot, &to.client),
                     RangeRefusal::Escaped(slot) => waiters.block(slot),
                     RangeRefusal::MissingScript(_) => drop(self.sent_scripts.take()),
-                    _ => self.thread.counters.refusals(&refusal).add(1),
+                    _ => self.channel.thread.counters.refusals(&refusal).add(1),
                 }
                 outcome = RequestOutcome::Retry(refusal.into());
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
             } else if let Some(time) = time {
                 to.client.record_execution(to.sequence, time.0, time.weighted());
-            } else if self.thread.router.is_slow(Duration::ZERO) {
+            } else if self.channel.thread.router.is_slow(Duration::ZERO) {
                 to.client.record_execution(to.sequence, Duration::ZERO, Duration::ZERO);
             }
         }
@@ -123,7 +124,7 @@ impl Upstream {
         Ok(())
     }
 
-    pub(super) fn finish(&self, request: PendingRequest, outcome: RequestOutcome) {
+    pub(super) fn finish(&self, request: PendingRequest<Destination>, outcome: RequestOutcome) {
         let Some(Destination { client, sequence, part }) = request.destination else { return };
         if client.complete(sequence, part, outcome) {
             self.to_flush.borrow_mut().push(client);

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use resp::Command;
-use router_protocol::{HEADER_BYTES, RequestContext};
+use router_protocol::RequestContext;
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn frame() -> Bytes {
 }
 
 struct Case {
-    queue: Queue,
+    queue: Queue<()>,
     now: Instant,
 }
 
@@ -179,6 +179,43 @@ fn a_reply_answers_the_request_with_its_number_or_else_the_lowest() {
         case.queue.pop().map(|request| request.number)
     });
     assert_eq!(answered, [Some(2), Some(3), Some(0), None, None, Some(1)]);
+}
+
+#[test]
+fn a_session_counts_from_the_reply_to_its_opening_until_the_connection_is_lost() {
+    let (mut case, id) = (Case::new(), SessionId(7));
+    let mut session = Session::new(id);
+    case.queue.on_connected(1, Some(session), case.now);
+    assert_eq!(case.queue.session(), None);
+    assert!(case.queue.acknowledge(case.now));
+    assert_eq!(case.queue.session(), None);
+    case.on_reply(None);
+    assert_eq!(case.queue.session(), Some(id));
+    assert_eq!(case.queue.take_lost(case.now).session, Some(id));
+    assert_eq!(case.queue.session(), None);
+    session.acknowledge(1, 1);
+    case.push(1);
+    case.queue.on_connected(2, Some(session), case.now);
+    assert_eq!(case.queue.session(), Some(id));
+}
+
+#[test]
+fn acknowledgements_continue_while_a_request_is_parked_but_never_cover_it() {
+    let mut case = Case::new();
+    case.queue.on_connected(1, Some(Session::new(SessionId(7))), case.now);
+    case.push(1);
+    for number in 2..5 {
+        case.queue.write(case.now, Output::take);
+        assert!(case.queue.acknowledge(case.now));
+        let sent = Command::parse(&case.queue.write(case.now, Output::take)).expect("a command");
+        let sent = receipts::Acknowledgement::parse(&sent).expect("an acknowledgement");
+        assert_eq!((sent.number, sent.unanswered), (number, 1));
+        case.queue.on_overtaking(Answered::Number(number));
+        case.on_reply(None);
+    }
+    case.queue.write(case.now, Output::take);
+    let lost = case.queue.take_lost(case.now);
+    assert_eq!(Vec::from_iter(lost.sent.iter().map(|request| request.number)), [1]);
 }
 
 const INDEPENDENT: Header =

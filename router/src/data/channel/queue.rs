@@ -7,56 +7,30 @@
 //! Each client therefore sees all its refusals before it can send another command to the range.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 
 use bytes::Bytes;
-use receipts::Session;
+use receipts::{Session, SessionId};
 use ring::{Point, RingRange};
-use router_protocol::Header;
 use router_protocol::execution::ExecutionTime;
 use router_protocol::overtaking::Answered;
+use router_protocol::{HEADER_BYTES, Header};
 use tokio::time::Instant;
 
-use crate::data::client::{Client, RequestOutcome};
 use crate::data::output::Output;
-use crate::error_replies::error_reply;
-
-/// Identifies the client command that a reply belongs to.
-#[derive(Clone)]
-pub(crate) struct Destination {
-    pub(crate) client: Rc<Client>,
-    /// The command's sequence number in the client's pipeline.
-    pub(crate) sequence: u64,
-    /// The part number within a multi-part command.
-    pub(crate) part: u32,
-}
 
 /// A queued or sent request that has no reply yet.
-pub(crate) struct PendingRequest {
+pub(crate) struct PendingRequest<T> {
     /// `None` for the router's own requests.
-    pub(crate) destination: Option<Destination>,
-    /// Whether the request may modify data.
+    pub(crate) destination: Option<T>,
+    /// Whether the request may modify data, so that its receipt matters if the connection is lost.
     pub(crate) writes: bool,
     /// Whether the reply must be dropped, because an earlier read of the client will be repeated.
     pub(crate) is_dropped: bool,
-    queued_at: Instant,
+    pub(crate) queued_at: Instant,
     /// How many requests precede this one on the connection.
     pub(crate) number: u64,
     /// The offset in the connection's byte stream at which the request ends.
     end_offset: u64,
-}
-
-impl PendingRequest {
-    /// The outcome of a request that must no longer start, because its client has given up or has
-    /// lost an earlier command. Only for a request whose shard is unavailable.
-    pub(crate) fn refusal(&self) -> Option<RequestOutcome> {
-        let error = self.destination.as_ref()?.client.refusal_of(self.queued_at)?;
-        Some(RequestOutcome::Reply(error_reply(error).into()))
-    }
-
-    fn is_from(&self, client: &Rc<Client>) -> bool {
-        self.destination.as_ref().is_some_and(|to| Rc::ptr_eq(&to.client, client))
-    }
 }
 
 /// A refused range.
@@ -67,24 +41,25 @@ struct RefusedRange {
     barrier: u64,
 }
 
-/// A barrier that is never reached, which marks a connection that the shard is ending.
+/// A number that is never reached. As a barrier, it marks a connection that the shard is ending.
 const NEVER: u64 = u64::MAX;
 
 /// The requests that were pending when a connection was lost.
-pub(crate) struct LostRequests {
+pub(crate) struct LostRequests<T> {
     /// Requests written to the stream in full, which may have been applied.
-    pub(crate) sent: Vec<PendingRequest>,
+    pub(crate) sent: Vec<PendingRequest<T>>,
     /// Requests that were not applied: not fully written, or still pending at `BYE`.
-    pub(crate) unsent: Vec<PendingRequest>,
-    pub(crate) session: Option<Session>,
+    pub(crate) unsent: Vec<PendingRequest<T>>,
+    /// The session, if the shard may know it.
+    pub(crate) session: Option<SessionId>,
     /// When the shard last made progress.
     pub(crate) silent_since: Instant,
 }
 
 /// The pending requests and refused ranges of one connection.
-pub(crate) struct Queue {
+pub(crate) struct Queue<T> {
     output: Output,
-    pending: VecDeque<PendingRequest>,
+    pending: VecDeque<PendingRequest<T>>,
     refused: Vec<RefusedRange>,
     /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
@@ -100,11 +75,13 @@ pub(crate) struct Queue {
     last_progress_at: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     has_received_bye: bool,
-    /// `None` while disconnected.
+    /// `None` while disconnected, and on a connection that carries no writes.
     session: Option<Session>,
+    /// The number of the request that has opened the session, or `NEVER`.
+    opening: u64,
 }
 
-impl Queue {
+impl<T> Queue<T> {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             output: Output::default(),
@@ -118,12 +95,15 @@ impl Queue {
             last_progress_at: now,
             has_received_bye: false,
             session: None,
+            opening: NEVER,
         }
     }
 
     /// Numbers the queued requests as the shard will, on a connection that has had `n_requests`.
-    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Session) {
-        self.session = Some(session);
+    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Option<Session>, now: Instant) {
+        self.session = session;
+        self.opening = session.and_then(Session::id).map_or(NEVER, |_| n_requests - 1);
+        self.last_progress_at = now;
         self.n_queued = n_requests;
         for request in &mut self.pending {
             request.number = self.n_queued;
@@ -135,7 +115,15 @@ impl Queue {
     pub(crate) fn acknowledge(&mut self, now: Instant) -> bool {
         let (unanswered, next) = (self.lowest_unanswered(), self.n_queued);
         let due = self.session.as_mut().and_then(|session| session.acknowledge(unanswered, next));
-        due.inspect(|it| self.push(it.command().raw(), None, false, now)).is_some()
+        let Some(due) = due else { return false };
+        self.opening = self.opening.min(next);
+        self.push(due.command().raw(), None, false, now);
+        true
+    }
+
+    /// The connection's session, once the shard has answered its opening.
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        self.session.filter(|_| self.opening < self.lowest_unanswered())?.id()
     }
 
     fn lowest_unanswered(&self) -> u64 {
@@ -157,31 +145,25 @@ impl Queue {
         self.pending.is_empty()
     }
 
-    /// Queues a client's request, in the encoding that a shard of this version understands.
+    /// Queues a client's request behind its header.
     #[inline]
     pub(crate) fn push_request(
         &mut self,
         (header, frame): (&Header, &Bytes),
-        destination: Option<Destination>,
+        destination: Option<T>,
         writes: bool,
         now: Instant,
     ) {
-        self.push_prefix(&header.encode());
+        self.output.write(|out| out.extend_from_slice(&header.encode()));
+        self.queued_bytes += HEADER_BYTES as u64;
         self.push(frame, destination, writes, now);
-    }
-
-    /// Queues bytes that belong to the next request.
-    #[inline]
-    fn push_prefix(&mut self, prefix: &[u8]) {
-        self.output.write(|out| out.extend_from_slice(prefix));
-        self.queued_bytes += prefix.len() as u64;
     }
 
     #[inline]
     pub(crate) fn push(
         &mut self,
         frame: &Bytes,
-        destination: Option<Destination>,
+        destination: Option<T>,
         writes: bool,
         now: Instant,
     ) {
@@ -208,7 +190,7 @@ impl Queue {
     /// Lets `writer` remove from the output what it writes. Only bytes of the oldest request count
     /// as progress, so that later requests do not extend its timeout.
     #[inline]
-    pub(crate) fn write<T>(&mut self, now: Instant, writer: impl FnOnce(&mut Output) -> T) -> T {
+    pub(crate) fn write<R>(&mut self, now: Instant, writer: impl FnOnce(&mut Output) -> R) -> R {
         let queued_bytes = self.output.len();
         let result = writer(&mut self.output);
         let n_bytes = queued_bytes - self.output.len();
@@ -219,11 +201,6 @@ impl Queue {
         }
         self.written_bytes += n_bytes as u64;
         result
-    }
-
-    fn advance(&mut self, n: usize) {
-        self.output.advance(n);
-        self.written_bytes += n as u64;
     }
 
     /// Records which request the next reply answers. If that is not pending, the reply has none.
@@ -237,24 +214,23 @@ impl Queue {
     }
 
     /// The request that the next reply belongs to.
-    pub(crate) fn peek(&self) -> Option<&PendingRequest> {
+    pub(crate) fn peek(&self) -> Option<&PendingRequest<T>> {
         self.pending.get(self.n_overtaken)
     }
 
-    /// When the oldest pending request of another client was queued.
-    pub(crate) fn oldest_of_others(&self, client: &Rc<Client>) -> Option<Instant> {
-        self.pending.iter().find(|request| !request.is_from(client)).map(|it| it.queued_at)
+    /// The pending requests, from the oldest on.
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &PendingRequest<T>> {
+        self.pending.iter()
     }
 
-    /// Drops the replies to all of the client's pending requests. If only the first were repeated,
-    /// it could return a newer value than a later one.
-    pub(crate) fn drop_replies(&mut self, client: &Rc<Client>) {
-        self.pending.iter_mut().for_each(|request| request.is_dropped |= request.is_from(client));
+    /// Marks the matching requests as [dropped](PendingRequest::is_dropped).
+    pub(crate) fn drop_replies(&mut self, matches: impl Fn(&PendingRequest<T>) -> bool) {
+        self.pending.iter_mut().for_each(|request| request.is_dropped |= matches(request));
     }
 
     /// Removes the request that the next reply belongs to.
     #[inline]
-    pub(crate) fn pop(&mut self) -> Option<PendingRequest> {
+    pub(crate) fn pop(&mut self) -> Option<PendingRequest<T>> {
         match std::mem::take(&mut self.n_overtaken) {
             0 => self.pending.pop_front(),
             position => self.pending.remove(position),
@@ -325,8 +301,8 @@ impl Queue {
     /// Removes the requests that match. Must only be called while disconnected.
     pub(crate) fn remove(
         &mut self,
-        matches: impl Fn(&PendingRequest) -> bool,
-    ) -> Vec<PendingRequest> {
+        matches: impl Fn(&PendingRequest<T>) -> bool,
+    ) -> Vec<PendingRequest<T>> {
         let mut removed = Vec::new();
         if !self.pending.iter().any(&matches) {
             return removed;
@@ -349,25 +325,31 @@ impl Queue {
     }
 
     /// Removes the requests queued at or before `limit`. Must only be called while disconnected.
-    pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest> {
+    pub(crate) fn expire(&mut self, limit: Instant) -> Vec<PendingRequest<T>> {
         let mut expired = Vec::new();
         while self.pending.front().is_some_and(|request| request.queued_at <= limit) {
             let Some(request) = self.pending.pop_front() else { break };
             let len = request.end_offset - self.written_bytes;
-            self.advance(usize::try_from(len).unwrap_or(usize::MAX));
+            self.output.advance(usize::try_from(len).unwrap_or(usize::MAX));
+            self.written_bytes = request.end_offset;
             expired.push(request);
         }
         expired
     }
 
     /// Removes all pending requests after the connection was lost, and resets the queue.
-    pub(crate) fn take_lost(&mut self, now: Instant) -> LostRequests {
+    pub(crate) fn take_lost(&mut self, now: Instant) -> LostRequests<T> {
         let old = std::mem::replace(self, Self::new(now));
-        let may_be_applied = |request: &PendingRequest| {
+        let may_be_applied = |request: &PendingRequest<T>| {
             !old.has_received_bye && request.end_offset <= old.written_bytes
         };
         let (sent, unsent) = old.pending.into_iter().partition(may_be_applied);
-        LostRequests { sent, unsent, session: old.session, silent_since: old.last_progress_at }
+        LostRequests {
+            sent,
+            unsent,
+            session: old.session.and_then(Session::id),
+            silent_since: old.last_progress_at,
+        }
     }
 }
 
