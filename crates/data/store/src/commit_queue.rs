@@ -22,7 +22,7 @@ pub(super) struct SealedBatch {
     pub(super) ops: Arc<Vec<Op>>,
     /// The metadata that it writes, if any. A marker comes last.
     pub(super) meta: Option<Arc<[(MetaKey, Bytes)]>>,
-    /// Its changes to the stored receipts, if any.
+    /// Its changes to the stored receipts and votes, if any.
     pub(super) receipts: Option<Arc<[Change]>>,
     pub(super) n_bytes: usize,
 }

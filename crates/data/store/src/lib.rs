@@ -27,6 +27,7 @@ mod records;
 mod snapshot;
 mod sweep;
 mod transactions;
+mod vote_log;
 mod wall_time;
 mod write_counts;
 mod writer;
@@ -66,6 +67,7 @@ pub use sweep::{ExpiredKeys, Pruner, SweepCost, Sweeper};
 pub use transactions::{
     TRANSACTION_DATABASE, TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind,
 };
+pub use vote_log::{Position, VoteLog};
 pub use write_counts::{Slice, WriteCounts, Writes};
 pub use writer::{Writer, WriterScan, next_overlaid};
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use engine::{Change, ColumnFamily, LogMarker, TRIMMED_AT_KEY};
 use receipts::{Ledger, SlotChange};
 
-use super::{Slice, Store, StoreError};
+use super::vote_log::MAX_SLOTS;
+use super::{Slice, Store, StoreError, VoteLog};
 
 /// Key prefix of handoff notes in the metadata column family.
 const NOTE_PREFIX: &[u8] = b"note/";
@@ -15,7 +16,9 @@ const NOTE_PREFIX: &[u8] = b"note/";
 /// bytes. The prefix alone is the key of the writes that those counts lack.
 const TALLY_PREFIX: &[u8] = b"tally/";
 /// Key prefix of the slots of the [`Ledger`]. The slot's number follows, in eight big-endian bytes.
-const RECEIPTS_PREFIX: &[u8] = b"receipts/";
+pub(super) const RECEIPTS_PREFIX: &[u8] = b"receipts/";
+/// Likewise for the slots of the [`VoteLog`].
+pub(super) const VOTES_PREFIX: &[u8] = b"votes/";
 
 /// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,12 +114,23 @@ impl Store {
 
     /// Reads the committed sessions and receipts. If that fails, they are forgotten.
     pub(super) fn load_receipts(&self) -> Ledger {
-        let read = |slot| self.engine.get(ColumnFamily::Meta, &receipts_key(slot)).transpose();
+        let read = |slot| self.read_slot(RECEIPTS_PREFIX, slot);
         let values: Result<Vec<Bytes>, StoreError> = (0..).map_while(read).collect();
         Ledger::load(&values.unwrap_or_else(|error| {
             error.log_or_exit("cannot read the receipts of recent writes");
             vec![Bytes::new()]
         }))
+    }
+
+    /// Reads the committed log of votes.
+    pub(super) fn load_votes(&self) -> VoteLog {
+        let values = (1..=MAX_SLOTS).map_while(|slot| self.read_slot(VOTES_PREFIX, slot));
+        let log_failure = |error: StoreError| error.log_or_exit("cannot read the log of votes");
+        VoteLog::load(&Vec::from_iter(values.map(|value| value.map_err(log_failure).ok())))
+    }
+
+    fn read_slot(&self, prefix: &[u8], slot: usize) -> Option<Result<Bytes, StoreError>> {
+        self.engine.get(ColumnFamily::Meta, &slot_key(prefix, slot)).transpose()
     }
 
     /// Reads the handoff note with this name.
@@ -134,13 +148,13 @@ pub(super) fn note_key(name: &[u8]) -> Bytes {
     [NOTE_PREFIX, name].concat().into()
 }
 
-fn receipts_key(slot: usize) -> Bytes {
-    [RECEIPTS_PREFIX, &(slot as u64).to_be_bytes()].concat().into()
+fn slot_key(prefix: &[u8], slot: usize) -> Bytes {
+    [prefix, &(slot as u64).to_be_bytes()].concat().into()
 }
 
-pub(super) fn receipts_change((slot, value): SlotChange) -> Change {
+pub(super) fn slot_change(prefix: &[u8], (slot, value): SlotChange) -> Change {
     match value {
-        Some(value) => Change::Put(ColumnFamily::Meta, receipts_key(slot), value),
-        None => Change::Remove(ColumnFamily::Meta, receipts_key(slot)),
+        Some(value) => Change::Put(ColumnFamily::Meta, slot_key(prefix, slot), value),
+        None => Change::Remove(ColumnFamily::Meta, slot_key(prefix, slot)),
     }
 }

@@ -14,11 +14,11 @@ use shell::rng::{OsRng, Rng as _};
 use super::commit_queue::SealedBatch;
 use super::databases::HeaderScan;
 use super::marks::Marks;
-use super::meta::receipts_change;
+use super::meta::{RECEIPTS_PREFIX, VOTES_PREFIX, slot_change};
 use super::record::key_range;
 use super::{
     BatchNo, BlockingLimit, Flushes, MetaKey, Op, ReadMode, Record, RecordHeader, RecordKey,
-    ScannedHeader, Scope, Store, StoreError, Written,
+    ScannedHeader, Scope, Store, StoreError, VoteLog, Written,
 };
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
@@ -39,6 +39,7 @@ pub struct Writer {
     /// The batch that last changed `flushes`, or 0.
     flushes_batch: BatchNo,
     receipts: Ledger,
+    votes: VoteLog,
     n_effects: u64,
     marks: Marks,
 }
@@ -56,6 +57,7 @@ impl Writer {
         let (overlay, sealed) = (BTreeMap::new(), VecDeque::new());
         Self {
             receipts: store.load_receipts(),
+            votes: store.load_votes(),
             n_effects: 0,
             marks: Marks::new(OsRng.next_u64()),
             store,
@@ -82,6 +84,17 @@ impl Writer {
         &mut self.receipts
     }
 
+    /// Returns the log of votes. Each batch stores the entries appended before it is sealed.
+    #[inline]
+    pub const fn votes(&mut self) -> &mut VoteLog {
+        &mut self.votes
+    }
+
+    /// Returns the log of votes together with the sessions.
+    pub const fn votes_and_receipts(&mut self) -> (&mut VoteLog, &mut Ledger) {
+        (&mut self.votes, &mut self.receipts)
+    }
+
     /// Returns the marks, which know of this writer's writes and flushes. The caller must
     /// [outdate](Marks::outdate) them before it serves records that have arrived in another way.
     pub const fn marks(&mut self) -> &mut Marks {
@@ -91,7 +104,7 @@ impl Writer {
     /// Returns a counter that increases with every write.
     #[inline]
     pub const fn n_effects(&self) -> u64 {
-        self.n_effects
+        self.n_effects + self.votes.n_appended()
     }
 
     /// Counts an effect outside the store as a write, so that its receipt gets a batch.
@@ -183,6 +196,7 @@ impl Writer {
             && self.meta.is_empty()
             && self.flushes_batch != self.open_batch_no
             && !self.receipts.needs_commit()
+            && !self.votes.needs_commit()
     }
 
     /// Adds an operation to the open batch.
@@ -271,7 +285,7 @@ impl Writer {
         if self.is_open_batch_empty() {
             return None;
         }
-        let receipts = self.seal_receipts();
+        let receipts = self.seal_slots();
         let receipt_bytes: usize = receipts.iter().flat_map(|it| &**it).map(Change::n_bytes).sum();
         self.n_pending_bytes += receipt_bytes;
         let n_bytes = self.ops.iter().map(Op::n_bytes).sum::<usize>() + receipt_bytes;
@@ -289,13 +303,14 @@ impl Writer {
         Some(no)
     }
 
-    fn seal_receipts(&mut self) -> Option<Arc<[Change]>> {
+    fn seal_slots(&mut self) -> Option<Arc<[Change]>> {
         // What is left of the disk is for deletions.
         if self.receipts.has_pending() && self.store.is_disk_exhausted() {
             self.receipts.suspend();
         }
-        let changes = self.receipts.seal();
-        (!changes.is_empty()).then(|| changes.into_iter().map(receipts_change).collect())
+        let receipts = self.receipts.seal().into_iter().map(|it| slot_change(RECEIPTS_PREFIX, it));
+        let votes = self.votes.seal().into_iter().map(|it| slot_change(VOTES_PREFIX, it));
+        (receipts.len() + votes.len() > 0).then(|| receipts.chain(votes).collect())
     }
 
     /// Returns the memory used by unreleased writes. The caller must limit it with backpressure.

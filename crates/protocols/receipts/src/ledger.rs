@@ -198,6 +198,18 @@ impl Ledger {
         self.sessions.get(&id).is_some_and(|session| session.complete_from != SUSPENDED)
     }
 
+    /// Whether a session is open, or has been closed recently.
+    pub fn knows(&self, id: SessionId) -> bool {
+        self.sessions.contains_key(&id)
+    }
+
+    /// Closes a session if it is open, so that none of its requests runs any more.
+    pub fn close(&mut self, id: SessionId) {
+        if let Some(Session { state: State::Open(connection), .. }) = self.sessions.get(&id) {
+            self.disconnect(*connection);
+        }
+    }
+
     /// Whether a session may still write.
     #[inline]
     pub fn is_open(&self, id: SessionId) -> bool {

@@ -21,7 +21,7 @@ mod slots;
 pub use ledger::{Effect, Ledger, MAX_REPLY_BYTES};
 pub use messages::{Acknowledgement, Fate, SessionId, Settle, Settlement};
 pub use session::Session;
-pub use slots::SlotChange;
+pub use slots::{SlotChange, Slots};
 
 #[cfg(test)]
 mod tests;

@@ -26,9 +26,9 @@ enum Slot {
     Empty,
 }
 
-/// The slots from number 1 on. Slot 0 has the list of sessions.
+/// The slots from number 1 on. In a ledger, slot 0 has the list of sessions.
 #[derive(Debug, Default)]
-pub(crate) struct Slots {
+pub struct Slots {
     slots: Vec<Slot>,
     free: BinaryHeap<Reverse<usize>>,
     n_bytes: usize,
@@ -49,11 +49,12 @@ impl Slots {
     }
 
     /// The number of the slot that the next [`Self::fill`] uses.
-    pub(crate) fn next(&self) -> usize {
+    pub fn next(&self) -> usize {
         self.free.peek().map_or(self.slots.len() + 1, |Reverse(number)| *number)
     }
 
-    pub(crate) fn fill(&mut self, value: Bytes, n_sessions: usize) {
+    /// Uses the next slot for a value that this many sessions need.
+    pub fn fill(&mut self, value: Bytes, n_sessions: usize) {
         self.n_bytes += SLOT_BYTES + value.len();
         let used = Slot::Used { value, n_sessions };
         match self.free.pop().and_then(|Reverse(number)| self.slots.get_mut(number - 1)) {
@@ -63,7 +64,7 @@ impl Slots {
     }
 
     /// Appends a slot that was read from disk.
-    pub(crate) fn load(&mut self, value: Bytes, n_sessions: usize) {
+    pub fn load(&mut self, value: Bytes, n_sessions: usize) {
         if n_sessions > 0 {
             self.n_bytes += SLOT_BYTES + value.len();
             return self.slots.push(Slot::Used { value, n_sessions });
@@ -73,7 +74,7 @@ impl Slots {
     }
 
     /// Records that one session no longer needs a slot.
-    pub(crate) fn release(&mut self, number: usize) {
+    pub fn release(&mut self, number: usize) {
         let Some(slot) = self.slots.get_mut(number - 1) else { return };
         let Slot::Used { value, n_sessions } = slot else { return };
         *n_sessions -= 1;
@@ -85,7 +86,7 @@ impl Slots {
     }
 
     /// Deletes the free slots at the end, and empties the others.
-    pub(crate) fn sweep(&mut self, changes: &mut Vec<SlotChange>) {
+    pub fn sweep(&mut self, changes: &mut Vec<SlotChange>) {
         while self.slots.pop_if(|slot| !matches!(slot, Slot::Used { .. })).is_some() {
             changes.push((self.slots.len() + 1, None));
         }
