@@ -41,6 +41,7 @@ use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 use tokio::sync::{oneshot, watch};
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
+pub(crate) use control::barrier::{MAX_VOTE_WAIT, undecided_votes};
 pub(crate) use control::expiry::Expired;
 pub(crate) use control::garbage::{Bookmark, Collected, live_head, preview_collection};
 pub(crate) use control::requests::{
@@ -157,6 +158,7 @@ impl Executor {
         let memory = ShardMemory::default();
         let mut broker = Broker::default();
         messaging::settings::configure(&mut broker, &mut limits, &stats.settings);
+        let locks = Locks::new(&memory.shared, writer.votes());
         Self {
             data: ShardData {
                 journal: Journal::new(&mut writer),
@@ -182,7 +184,7 @@ impl Executor {
             access: Access::default(),
             limits,
             adaptive_limit: None,
-            locks: Locks::new(&memory.shared),
+            locks,
             receipts_memory: memory.shared.charge(0),
             memory,
             range_table,
@@ -213,7 +215,8 @@ impl Executor {
         self.data.broker.limit_backlog(memory.budget_bytes() / 20);
         self.data.writer.receipts().limit(memory.shared.capacity() / RECEIPTS_BUDGET_DIVISOR);
         let receipts_memory = memory.shared.charge(0);
-        Self { locks: Locks::new(&memory.shared), receipts_memory, memory, ..self }
+        self.locks.use_budget(&memory.shared);
+        Self { receipts_memory, memory, ..self }
     }
 
     /// Applies the policies once there is a limit. Call it after [`Self::with_memory`].

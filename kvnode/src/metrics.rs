@@ -66,6 +66,8 @@ pub(crate) struct TransactionGauges {
     tickets: Gauge,
     intents: Gauge,
     decisions: Gauge,
+    votes: Gauge,
+    markers: Gauge,
     damaged_records: Gauge,
 }
 
@@ -87,6 +89,16 @@ impl TransactionGauges {
                 "transaction_decisions",
                 "Committed transactions that other shards may not have applied yet",
             ),
+            votes: register(
+                registry,
+                "transaction_votes",
+                "Executed parts of units that await their outcome",
+            ),
+            markers: register(
+                registry,
+                "transaction_markers",
+                "Applied parts of units that other shards may not have applied yet",
+            ),
             damaged_records: register(
                 registry,
                 "transaction_damaged_records",
@@ -100,6 +112,8 @@ impl TransactionGauges {
         self.tickets.set(value(usage.tickets));
         self.intents.set(value(usage.intents));
         self.decisions.set(value(usage.decisions));
+        self.votes.set(value(usage.votes));
+        self.markers.set(value(usage.markers));
         self.damaged_records.set(value(usage.damaged_records));
     }
 }

@@ -32,7 +32,9 @@ use store::{Durability, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::executor::{BarrierRequest, BegunHold, ControlRequest, ControlSender};
+use crate::executor::{
+    BarrierRequest, BegunHold, ControlRequest, ControlSender, MAX_VOTE_WAIT, undecided_votes,
+};
 use crate::metrics::Metrics;
 use crate::transfer::PauseDeadline;
 use catalog::Catalog;
@@ -48,6 +50,8 @@ const PAGE_RESERVATION_BYTES: usize = 18 << 20;
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// Maximum wait for a marker to become durable. It is below the routers' timeout.
 const MAX_MARKER_WAIT: Duration = Duration::from_secs(3);
+/// Interval between checks of whether the votes of units have been decided.
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval between checks of whether an open snapshot has ended.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -102,7 +106,13 @@ impl Snapshots {
     async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
         self.check_request(id, request)?;
         self.check_leader().await?;
-        self.ask(BarrierRequest::Prepare).await?
+        let drained = async {
+            while !self.ask(BarrierRequest::Prepare).await?? {
+                sleep(VOTE_POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        timeout(MAX_VOTE_WAIT, drained).await.map_err(|_| undecided_votes())?
     }
 
     /// Holds commands until the release or the deadline, and takes the snapshot or logs the marker.

@@ -7,6 +7,7 @@ pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
 mod transactions;
+mod units;
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ impl Executor {
             }
             ControlRequest::OpenCapture { id, ranges, queue, opened } => {
                 self.captures.retain(|capture| capture.id != id);
-                self.captures.push(Capture { id, ranges, queue });
+                self.captures.push(Capture { id, ranges, queue, declines_parts: false });
                 let version = self.data.clock.last_version();
                 let _ =
                     opened.send(OpenedCapture { batch: self.data.writer.last_batch(), version });
@@ -48,6 +49,12 @@ impl Executor {
                 self.seal(BlockingLimit::None);
                 let _ = closed.send(());
                 return true;
+            }
+            ControlRequest::DrainVotes { id, drained } => {
+                let _ = drained.send(units::drain(&mut self.captures, &self.locks, id));
+            }
+            ControlRequest::HasUnits(reply) => {
+                let _ = reply.send(units::are_unfinished(&self.locks));
             }
             ControlRequest::Stored { stored, large_keys } => {
                 self.data.stats.stored = stored;

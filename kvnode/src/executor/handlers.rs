@@ -10,6 +10,7 @@ mod info;
 mod internal;
 mod listing;
 mod marked;
+mod part;
 pub(super) mod range;
 mod reach;
 mod receipts;
@@ -20,6 +21,7 @@ mod steps;
 pub(super) mod timing;
 mod traffic;
 pub(super) mod transact;
+mod units;
 
 use std::borrow::Cow;
 

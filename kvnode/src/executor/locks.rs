@@ -1,11 +1,12 @@
-//! Shell. The locks and intents of transactions across shards, as other commands see them.
+//! Shell. The locks, intents and votes of transactions across shards, as other commands see them.
 
 use std::collections::BTreeMap;
 
 use commands::{CommandError, Session};
 use ring::{Point, RangeSet, RingRange};
+use shell::clock::since_boot;
 use shell::memory::{MemoryBudget, Reservation};
-use store::{RecordKey, TransactionRecordKind};
+use store::{BatchNo, RecordKey, TransactionRecordKind, VoteLog};
 use transactions::{Limits, Participant, Usage};
 
 use super::NotRun;
@@ -38,23 +39,32 @@ pub(super) struct Locks {
     pub(super) participant: Participant<LockWaiter>,
     /// The owned ranges whose intents and decisions could not be listed. They are closed.
     pub(super) unlisted: RangeSet,
+    /// Whether the log of votes cannot be read, so that any key may have a vote.
+    pub(super) has_damaged_votes: bool,
+    /// A batch by which all votes that have been finished are applied.
+    pub(super) last_finish: BatchNo,
     /// For each connection and slot that is blocked because of a lock, the point of that lock.
     blocked: BTreeMap<(u64, Point), Point>,
     memory: Reservation,
 }
 
 impl Locks {
-    pub(super) fn new(budget: &MemoryBudget) -> Self {
-        let share = budget.capacity() / BUDGET_DIVISOR;
+    /// Starts with the votes in `log`.
+    pub(super) fn new(budget: &MemoryBudget, log: &mut VoteLog) -> Self {
+        let mut participant = Participant::new(limits(budget));
         Self {
-            participant: Participant::new(Limits {
-                lock_bytes: share.min(MAX_LOCK_BYTES),
-                intent_bytes: share.min(MAX_INTENT_BYTES),
-            }),
+            has_damaged_votes: !participant.load_votes(log, since_boot()),
+            participant,
             unlisted: RangeSet::default(),
+            last_finish: 0,
             blocked: BTreeMap::new(),
             memory: budget.charge(0),
         }
+    }
+
+    pub(super) fn use_budget(&mut self, budget: &MemoryBudget) {
+        self.participant.set_limits(limits(budget));
+        self.memory = budget.charge(0);
     }
 
     /// Whether only a transaction may change the record at `point`.
@@ -134,4 +144,9 @@ impl Locks {
     pub(super) fn charge_memory(&mut self) {
         self.memory.resize(self.participant.n_bytes().saturating_sub(UNCOUNTED_BYTES));
     }
+}
+
+fn limits(budget: &MemoryBudget) -> Limits {
+    let share = budget.capacity() / BUDGET_DIVISOR;
+    Limits { lock_bytes: share.min(MAX_LOCK_BYTES), intent_bytes: share.min(MAX_INTENT_BYTES) }
 }

@@ -10,7 +10,9 @@ use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, Ring
 use router_protocol::settings::legacy::Envelope;
 use shard_api::delta::Revision;
 use shard_api::quota::DatabaseSize;
-use shard_api::view::{AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored};
+use shard_api::view::{
+    AbandonedTransaction, AbandonedUnit, EvictionSettings, Lookups, Replication, Stored,
+};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 
@@ -131,6 +133,7 @@ impl RangeTable {
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
             abandoned_transactions: stats.abandoned_transactions.clone(),
+            abandoned_units: stats.abandoned_units.clone(),
             settings: stats.settings.clone(),
             max_value_bytes: Some(stats.max_value_bytes),
             shard: shard.clone(),
@@ -160,6 +163,7 @@ pub(crate) struct Stats {
     pub(super) max_value_bytes: usize,
     pub(super) abandoned_renames: Vec<Rename>,
     pub(super) abandoned_transactions: Vec<AbandonedTransaction>,
+    pub(super) abandoned_units: Vec<AbandonedUnit>,
 }
 
 /// The shard's view, serialized for routers.

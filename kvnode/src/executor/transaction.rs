@@ -9,6 +9,7 @@
 mod keyspace;
 pub(super) mod missing_keys;
 pub(super) mod paged_keys;
+mod part;
 pub(super) mod provisional_ttls;
 pub(super) mod reads;
 pub(super) mod remote;
@@ -60,6 +61,8 @@ pub(super) struct Capture {
     pub(super) id: HandoffId,
     pub(super) ranges: RangeSet,
     pub(super) queue: Arc<CaptureQueue>,
+    /// Whether the ranges are about to freeze, and so must get no more votes.
+    pub(super) declines_parts: bool,
 }
 
 /// A shard's records, and the state that is updated along with them.
@@ -172,6 +175,8 @@ struct Staged {
     events: Vec<KeyEvent>,
     n_bytes: usize,
     max_bytes: usize,
+    /// Whether the writes are meant for a vote, so that none may be applied early.
+    is_part: bool,
 }
 
 impl<'a> Transaction<'a> {

@@ -14,7 +14,7 @@ use ring::{
     DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
 };
 use router_protocol::settings::Record;
-use shard_api::view::{AbandonedTransaction, Replication};
+use shard_api::view::{AbandonedTransaction, AbandonedUnit, Replication};
 use shard_api::{RingMembership, ShardView, value_limit};
 use tokio::time::Instant;
 
@@ -79,6 +79,7 @@ pub(crate) struct Table {
     pub(crate) abandoned_renames: Vec<Rename>,
     /// Likewise for transactions.
     pub(crate) abandoned_transactions: Vec<AbandonedTransaction>,
+    pub(crate) abandoned_units: Vec<AbandonedUnit>,
     /// The settings of all shards, merged.
     pub(crate) settings: Record,
     /// When each shard last said that it was working on a long command, by RESP address.
@@ -149,6 +150,7 @@ impl Table {
                 .values()
                 .flat_map(|view| view.abandoned_transactions.clone())
                 .collect(),
+            abandoned_units: views.values().flat_map(|view| view.abandoned_units.clone()).collect(),
             abandoned_renames: views
                 .values()
                 .flat_map(|view| view.abandoned_renames.clone())

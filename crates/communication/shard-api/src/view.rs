@@ -90,6 +90,9 @@ pub struct ShardView {
     /// Transactions that a router should finish, for the same reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_transactions: Vec<AbandonedTransaction>,
+    /// Likewise for units.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_units: Vec<AbandonedUnit>,
     /// The stored cluster settings.
     #[serde(flatten)]
     pub settings: Envelope,
@@ -121,6 +124,17 @@ pub struct AbandonedTransaction {
     pub home: Point,
     /// The first points of the slots that are known to have its intents.
     pub slots: Vec<Point>,
+}
+
+/// A unit whose vote or marker a shard has stored for too long.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbandonedUnit {
+    /// The ID of the unit.
+    pub id: u64,
+    /// The epoch of a ring document that lists all its shards.
+    pub ring_epoch: u64,
+    /// Each of its shards, with the session on which that shard's part was sent.
+    pub members: Vec<(handoff::Incarnation, u64)>,
 }
 
 /// Key lookup counters since the shard's process started.
@@ -239,6 +253,7 @@ mod tests {
         let view = ShardView {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
+            abandoned_units: Vec::new(),
             settings: Envelope::default(),
             max_value_bytes: None,
             shard,

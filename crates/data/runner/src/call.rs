@@ -3,7 +3,9 @@
 use commands::collection::Work;
 use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Keys, Kind, check_key_length, unknown_command_error};
+use resp::commands::{
+    CommandSpec, Family, Id, Keys, Kind, check_key_length, unknown_command_error,
+};
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
@@ -114,4 +116,32 @@ pub fn collect_keys(
         keys.push(RecordKey::of(KeyHash { database, ..hash }, key));
     }
     Ok(())
+}
+
+/// Whether a shard can run this command in its part of a unit: it is a command on keys that needs
+/// no others than those that it declares, and nothing that only a router has.
+pub fn suits_part(spec: &CommandSpec) -> bool {
+    matches!(spec.kind, Kind::Read | Kind::Write)
+        && spec.family().is_some()
+        && (!spec.is_script() || matches!(spec.id, Id::Eval | Id::EvalRo))
+        && !matches!(spec.id, Id::Sort | Id::SortRo | Id::Watch | Id::Object)
+        && !spec.name.starts_with("ringkv.")
+}
+
+/// Whether the effect or the reply of a command may depend on the time, other than through the
+/// expiry of its keys.
+pub fn uses_time(Call { command, spec, .. }: Call<'_>) -> bool {
+    match spec.id {
+        Id::Set => (3..command.len()).any(|at| {
+            command.arg_is(at, "EX")
+                || command.arg_is(at, "PX")
+                || command.arg_is(at, "EXAT")
+                || command.arg_is(at, "PXAT")
+        }),
+        Id::SetEx | Id::PSetEx | Id::MSetEx | Id::GetEx | Id::Restore => true,
+        Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt | Id::Ttl | Id::PTtl => true,
+        Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt | Id::HTtl | Id::HPTtl => true,
+        Id::HSetEx | Id::HGetEx => true,
+        _ => matches!(spec.family(), Some(Family::Stream | Family::Script)),
+    }
 }

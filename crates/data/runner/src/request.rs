@@ -290,7 +290,8 @@ impl Request {
         scripts.filter_map(|call| call.command.arg(1)).map(<[u8]>::len).sum()
     }
 
-    pub(crate) fn calls(&self) -> impl ExactSizeIterator<Item = Call<'_>> {
+    /// The commands, each with its keys. There are none if the request is invalid.
+    pub fn calls(&self) -> impl ExactSizeIterator<Item = Call<'_>> {
         let commands = self.body.commands().iter().zip(&self.specs);
         commands.map(|(command, (spec, keys))| Call {
             command,

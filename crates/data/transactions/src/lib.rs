@@ -2,7 +2,8 @@
 //! memory, runs commands on copies of their records, and commits the writes in two phases.
 //!
 //! A shard drives a [`Participant`], and a router drives a [`Commit`] for each attempt. They
-//! exchange a [`Request`] and a [`Response`] for each step.
+//! exchange a [`Request`] and a [`Response`] for each step. Most writes take the shorter way of
+//! [`units`], which share the locks.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing))]
 
@@ -16,6 +17,7 @@ mod message;
 mod nominations;
 mod participant;
 mod records;
+pub mod units;
 mod wire;
 
 pub use codec::MAX_ITEMS;
@@ -32,7 +34,7 @@ pub use nominations::{
     Candidate, MAX_CONTENDED_KEYS, MAX_NOMINATIONS, NOMINATION_LIFETIME, Nomination, Nominee,
     WorkerId,
 };
-pub use participant::{Limits, Participant, Usage};
+pub use participant::{Limits, Participant, Turn, Usage};
 pub use records::{ABANDONED_AFTER, Abandoned, Stored};
 pub use wire::{take_nominations, write_bytes};
 

@@ -3,12 +3,14 @@
 //! Conflicts follow wound-wait. A request gets all its keys or none. It waits for older attempts
 //! that hold or await one of them in a conflicting mode, and revokes the tickets of younger
 //! holders. It also waits for intents and reservations, but those never wait for a younger attempt.
-//! So there is no cycle, and the oldest transaction always proceeds.
+//! So there is no cycle, and the oldest transaction always proceeds. A vote may wait for anything,
+//! through the other parts of its unit, but those give up after a moment.
 //!
 //! Keys are identified by their points, so that all locks have the same size. Two keys with the
 //! same point would merely share a lock.
 
 mod claim;
+mod parts;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,6 +83,24 @@ pub(crate) struct LockOwner<W> {
     /// Whom to wake, if the attempt is queued and has not been woken.
     waiter: Option<W>,
     expires_at: Duration,
+}
+
+impl<W> LockOwner<W> {
+    const fn new(rank: Rank, mode: LockMode, connection: W) -> Self {
+        Self {
+            rank,
+            mode,
+            ticket: None,
+            held: Vec::new(),
+            databases: DatabaseSet::EMPTY,
+            fetched_batch: 0,
+            first_expiry_ms: u64::MAX,
+            awaited: Vec::new(),
+            connection,
+            waiter: None,
+            expires_at: Duration::ZERO,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -190,19 +210,8 @@ impl<W: Copy + Eq> LockTable<W> {
         fresh: Ticket,
         now: Duration,
     ) -> Admission {
-        let mut attempt = self.attempts.remove(&id).unwrap_or_else(|| LockOwner {
-            rank: Rank { priority: lock.priority, id },
-            mode: lock.mode,
-            ticket: None,
-            held: Vec::new(),
-            databases: DatabaseSet::EMPTY,
-            fetched_batch: 0,
-            first_expiry_ms: u64::MAX,
-            awaited: Vec::new(),
-            connection: waiter,
-            waiter: None,
-            expires_at: now,
-        });
+        let new = || LockOwner::new(Rank { priority: lock.priority, id }, lock.mode, waiter);
+        let mut attempt = self.attempts.remove(&id).unwrap_or_else(new);
         attempt.connection = waiter;
         let has_waited = !attempt.awaited.is_empty();
         self.leave_queues(&mut attempt);
@@ -217,20 +226,27 @@ impl<W: Copy + Eq> LockTable<W> {
         }
         self.n_locks += points.len();
         let admission = if let Some(obstacle) = obstacle {
-            for &(point, mode) in &points {
-                self.add(point, Claim::Awaited { rank: attempt.rank, mode });
-            }
-            attempt.awaited = points;
-            attempt.waiter = Some(waiter);
+            self.enter_queues(&mut attempt, points);
             Admission::Queued(obstacle)
         } else {
             self.grant(&mut attempt, points);
             Admission::Granted(*attempt.ticket.get_or_insert(fresh))
         };
-        attempt.expires_at = now + if is_queued { PLACE_LIFETIME } else { TICKET_LIFETIME };
-        self.sweep_at = Some(self.sweep_at.unwrap_or(Duration::MAX).min(attempt.expires_at));
-        self.attempts.insert(id, attempt);
+        self.insert(attempt, now + if is_queued { PLACE_LIFETIME } else { TICKET_LIFETIME });
         admission
+    }
+
+    fn insert(&mut self, attempt: LockOwner<W>, expires_at: Duration) {
+        self.sweep_at = Some(self.sweep_at.unwrap_or(Duration::MAX).min(expires_at));
+        self.attempts.insert(attempt.rank.id, LockOwner { expires_at, ..attempt });
+    }
+
+    fn enter_queues(&mut self, attempt: &mut LockOwner<W>, points: Locks) {
+        for &(point, mode) in &points {
+            self.add(point, Claim::Awaited { rank: attempt.rank, mode });
+        }
+        attempt.awaited = points;
+        attempt.waiter = Some(attempt.connection);
     }
 
     /// The first of `points` for which the attempt must wait.
@@ -240,28 +256,30 @@ impl<W: Copy + Eq> LockTable<W> {
         })
     }
 
+    /// Ends the attempts that hold a key which `rank` need not wait for.
+    fn wound(&mut self, rank: Rank, point: Point, mode: LockMode) {
+        let is_upgrade =
+            || self.claims(point).iter().any(|it| it.is_held_by(rank.id, LockMode::Shared));
+        let wounds_readers =
+            mode == LockMode::Exclusive && !(planted::is(Bug::UpgradeKeepsReaders) && is_upgrade());
+        let min_mode = if wounds_readers { LockMode::Soft } else { LockMode::Exclusive };
+        let rival = |claim: &Claim<W>| claim.holder(min_mode).filter(|it| *it != rank);
+        while let Some(wounded) = self.claims(point).iter().find_map(rival) {
+            invariant!(
+                self.attempts
+                    .get(&wounded.id)
+                    .is_some_and(|holder| holder.mode == LockMode::Soft || wounded > rank),
+                "only a soft or a younger holder is wounded"
+            );
+            self.end(wounded.id);
+        }
+        invariant!(!self.blocks_reads(point), "a granted key has no intent or exclusive holder");
+    }
+
     fn grant(&mut self, attempt: &mut LockOwner<W>, points: Locks) {
         let rank = attempt.rank;
         for &(point, mode) in &points {
-            let is_upgrade =
-                || self.claims(point).iter().any(|it| it.is_held_by(rank.id, LockMode::Shared));
-            let wounds_readers = mode == LockMode::Exclusive
-                && !(planted::is(Bug::UpgradeKeepsReaders) && is_upgrade());
-            let min_mode = if wounds_readers { LockMode::Soft } else { LockMode::Exclusive };
-            let rival = |claim: &Claim<W>| claim.holder(min_mode).filter(|it| *it != rank);
-            while let Some(wounded) = self.claims(point).iter().find_map(rival) {
-                invariant!(
-                    self.attempts
-                        .get(&wounded.id)
-                        .is_some_and(|holder| holder.mode == LockMode::Soft || wounded > rank),
-                    "only a soft or a younger holder is wounded"
-                );
-                self.end(wounded.id);
-            }
-            invariant!(
-                !self.blocks_reads(point),
-                "a granted key has no intent or exclusive holder"
-            );
+            self.wound(rank, point, mode);
             self.add(point, Claim::Held { rank, mode, fetched_at_ms: None });
         }
         if attempt.held.is_empty() {
@@ -335,12 +353,13 @@ impl<W: Copy + Eq> LockTable<W> {
         }
     }
 
-    pub(crate) fn add_intent(&mut self, id: TransactionId, point: Point) {
-        self.add(point, Claim::Intent(id));
+    pub(crate) fn add_stored(&mut self, id: TransactionId, point: Point, mode: LockMode) {
+        self.add(point, Claim::Stored { id, mode });
     }
 
-    pub(crate) fn remove_intent(&mut self, id: TransactionId, point: Point) {
-        self.remove(point, |claim| matches!(claim, Claim::Intent(owner) if *owner == id));
+    /// Returns the number of claims that were removed.
+    pub(crate) fn remove_stored(&mut self, owner: TransactionId, point: Point) -> usize {
+        self.remove(point, |claim| matches!(claim, Claim::Stored { id, .. } if *id == owner))
     }
 
     pub(crate) fn add_refused(&mut self, point: Point, refused: W) {

@@ -342,4 +342,6 @@ pub enum Response {
     Decided(Vec<Point>),
     /// The attempt has no decision, and will never get one.
     Undecided,
+    /// The answer to a step of a unit.
+    Unit(crate::units::Answer),
 }

@@ -1,5 +1,8 @@
 //! Pure. A shard's side of the protocol: what each step does to its locks, intents and decisions.
 
+mod steps;
+mod units;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,11 +12,14 @@ use ring::{DatabaseSet, Point};
 use store::TransactionRecordKind::{Decision, Intent};
 use store::{RecordKey, TransactionRecord};
 
-use crate::effects::{Effects, StepError, Wait};
+use crate::effects::{Effects, StepError};
 use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake, exclusive};
-use crate::message::{Lock, Outcome, Request, Response, Ticket, TransactionId, Write, slot_of};
-use crate::nominations::{Contention, MAX_NOMINATIONS, Nomination, WorkerId};
+use crate::message::{Lock, LockMode, Priority, Ticket, TransactionId, Write, slot_of};
+use crate::nominations::{Candidate, Contention, MAX_NOMINATIONS, Nomination, WorkerId};
 use crate::records::{ABANDONED_AFTER, Abandoned, Index, Owner, Stored};
+use crate::units::votes::Votes;
+
+pub use units::Turn;
 
 /// The memory that transactions may use on a shard, in bytes. Attempts that do not fit beside the
 /// others are revoked.
@@ -21,7 +27,7 @@ use crate::records::{ABANDONED_AFTER, Abandoned, Index, Owner, Stored};
 pub struct Limits {
     /// For locks, at [`LOCK_BYTES`] each.
     pub lock_bytes: usize,
-    /// For intents and decisions. One request may exceed it, so that a large one cannot starve.
+    /// For intents, decisions and votes. One request may exceed it, so that a large one cannot starve.
     pub intent_bytes: usize,
 }
 
@@ -34,11 +40,13 @@ pub struct Usage {
     pub intents: usize,
     /// The decisions.
     pub decisions: usize,
+    /// The undecided votes of units.
+    pub votes: usize,
+    /// The markers of committed units.
+    pub markers: usize,
     /// The intents and decisions that cannot be read.
     pub damaged_records: usize,
 }
-
-const AT_ONCE: Wait = Wait::Fetched(0);
 
 /// The transactions of one shard. `W` names a router's connection, for wake-ups. A [`Duration`] is
 /// a time on the shard's monotonic clock.
@@ -49,6 +57,8 @@ pub struct Participant<W> {
     limits: Limits,
     locks: LockTable<W>,
     index: Index<W>,
+    votes: Votes<W>,
+    waiting: BTreeMap<TransactionId, units::Waiting>,
     contention: Contention,
     /// The connections of the workers that may be nominees.
     candidates: Vec<(W, WorkerId)>,
@@ -62,9 +72,16 @@ impl<W: Copy + Eq> Participant<W> {
             limits,
             locks: LockTable::new(),
             index: Index::new(),
+            votes: Votes::new(),
+            waiting: BTreeMap::new(),
             contention,
             candidates: vec![],
         }
+    }
+
+    /// Changes the limits for further transactions.
+    pub const fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
     }
 
     /// Whether plain commands may ignore transactions altogether.
@@ -145,17 +162,30 @@ impl<W: Copy + Eq> Participant<W> {
             }
         }
         let admission = self.locks.acquire(id, lock, points, waiter, fresh, now);
-        if let Some(candidate) = candidate.filter(|_| !self.contention.is_empty())
-            && let Some(attempt) = self.locks.attempt(id)
-        {
-            for point in exclusive(attempt.held.get(n_held.unwrap_or(0)..).unwrap_or_default()) {
-                self.contention.record_grant(point, candidate, lock.priority.started_micros, now);
-            }
-            if self.candidates.iter().all(|(connection, _)| *connection != waiter) {
-                self.candidates.push((waiter, candidate.worker));
-            }
+        if let Some(attempt) = self.locks.attempt(id).filter(|_| !self.contention.is_empty()) {
+            let granted = attempt.held.get(n_held.unwrap_or(0)..).unwrap_or_default();
+            let granted = Vec::from_iter(exclusive(granted));
+            self.record_grants(candidate, lock.priority, granted, waiter, now);
         }
         Ok(admission)
+    }
+
+    /// Lets exclusive locks count toward nominations.
+    fn record_grants(
+        &mut self,
+        candidate: Option<Candidate>,
+        priority: Priority,
+        points: impl IntoIterator<Item = Point>,
+        waiter: W,
+        now: Duration,
+    ) {
+        let Some(candidate) = candidate.filter(|_| !self.contention.is_empty()) else { return };
+        for point in points {
+            self.contention.record_grant(point, candidate, priority.started_micros, now);
+        }
+        if self.candidates.iter().all(|(connection, _)| *connection != waiter) {
+            self.candidates.push((waiter, candidate.worker));
+        }
     }
 
     /// Ends the tickets and nominations of a connection that has closed. Returns whether it has
@@ -165,7 +195,7 @@ impl<W: Copy + Eq> Participant<W> {
         for (_, worker) in self.candidates.extract_if(.., |(connection, _)| *connection == closed) {
             self.contention.dismiss(worker);
         }
-        self.index.abandon(closed)
+        self.index.abandon(closed) | self.votes.abandon(closed)
     }
 
     /// The nominations that go with the response to a request for locks.
@@ -200,139 +230,6 @@ impl<W: Copy + Eq> Participant<W> {
         }
     }
 
-    /// Executes any step but LOCK and LIST. `now_ms` is the Unix time by which keys expire.
-    ///
-    /// # Errors
-    /// Fails if the step writes without a lock, or needs a damaged record.
-    pub fn step(
-        &mut self,
-        id: TransactionId,
-        request: Request,
-        now: Duration,
-        now_ms: u64,
-    ) -> Result<Effects, StepError> {
-        let is_full = self.index.n_bytes >= self.limits.intent_bytes;
-        let revoked = Effects::new(Response::Revoked, AT_ONCE);
-        let decision = |home| TransactionRecord { kind: Decision, id: id.0, slot: slot_of(home) };
-        let connection = self.locks.attempt(id).map(|attempt| attempt.connection);
-        let owner = Owner { connection, deadline: now + ABANDONED_AFTER };
-        match request {
-            Request::Lock(_) | Request::List(_) => Err(StepError::NotLocked),
-            Request::Prepare { ticket, home, writes, .. } => {
-                Ok(match self.consume(id, ticket, &writes, None, now_ms)? {
-                    Some(batch) if writes.is_empty() => {
-                        Effects::new(Response::Done, Wait::Fetched(batch))
-                    }
-                    Some(_) if !is_full => self.prepare(id, home, writes, owner),
-                    _ => revoked,
-                })
-            }
-            Request::Commit { ticket, home, writes, slots, messages, .. } => {
-                let decides = !slots.is_empty();
-                let batch = self.consume(id, ticket, &writes, decides.then_some(home), now_ms)?;
-                if batch.is_none() || decides && is_full {
-                    return Ok(revoked);
-                }
-                let record =
-                    decides.then(|| self.store(decision(home), &Stored::Decision(slots), owner));
-                let records = record.into_iter().collect();
-                let wait = if decides { Wait::Durable } else { Wait::Committed };
-                Ok(Effects { response: Response::Done, writes, records, messages, wait })
-            }
-            Request::Finish { outcome, slots, .. } => self.finish(id, outcome, &slots),
-            Request::Forget { home } => {
-                let mut effects = Effects::new(Response::Done, AT_ONCE);
-                self.delete(decision(home), &mut effects);
-                Ok(effects)
-            }
-            Request::Resolve { home } => {
-                if self.index.damaged.contains(&decision(home)) {
-                    return Err(StepError::Damaged);
-                }
-                if !planted::is(Bug::ResolveKeepsTicket) {
-                    self.locks.end(id);
-                }
-                let response = match self.index.get(decision(home)) {
-                    Some(Stored::Decision(slots)) => Response::Decided(slots.clone()),
-                    _ => Response::Undecided,
-                };
-                Ok(Effects::new(response, Wait::Durable))
-            }
-        }
-    }
-
-    /// Ends a ticket. If it was valid, returns the batch on which the attempt's reads depend.
-    fn consume(
-        &mut self,
-        id: TransactionId,
-        ticket: Ticket,
-        writes: &[(RecordKey, Write)],
-        home: Option<Point>,
-        now_ms: u64,
-    ) -> Result<Option<u64>, StepError> {
-        let attempt = self.locks.attempt(id).filter(|attempt| attempt.ticket == Some(ticket));
-        let Some(attempt) = attempt else { return Ok(None) };
-        let mut held: Vec<Point> = exclusive(&attempt.held).collect();
-        held.sort_unstable();
-        let has_slot =
-            |point| held.binary_search_by_key(&slot_of(point), |it| slot_of(*it)).is_ok();
-        let may_write = |key: &RecordKey| {
-            held.binary_search(&key.point()).is_ok()
-                || has_slot(key.point()) && key.as_page().is_some()
-        };
-        // Without a lock in the home slot, the ticket could outlive a RESOLVE at another owner.
-        if !home.is_none_or(has_slot) || !writes.iter().all(|(key, _)| may_write(key)) {
-            return Err(StepError::NotLocked);
-        }
-        let is_valid = now_ms < attempt.first_expiry_ms;
-        let batch = attempt.fetched_batch;
-        self.locks.end(id);
-        Ok(is_valid.then_some(batch))
-    }
-
-    fn prepare(
-        &mut self,
-        id: TransactionId,
-        home: Point,
-        writes: Vec<(RecordKey, Write)>,
-        owner: Owner<W>,
-    ) -> Effects {
-        let mut by_slot: BTreeMap<Point, Vec<_>> = BTreeMap::new();
-        for (key, write) in writes {
-            by_slot.entry(slot_of(key.point())).or_default().push((key, write));
-        }
-        let records = by_slot.into_iter().map(|(slot, writes)| {
-            self.store(intent(id, slot), &Stored::Intent { home, writes }, owner)
-        });
-        Effects { records: records.collect(), ..Effects::new(Response::Done, Wait::Durable) }
-    }
-
-    fn finish(
-        &mut self,
-        id: TransactionId,
-        outcome: Outcome,
-        slots: &[Point],
-    ) -> Result<Effects, StepError> {
-        let is_damaged = |slot: &Point| self.index.damaged.contains(&intent(id, *slot));
-        if outcome == Outcome::Committed && slots.iter().any(is_damaged) {
-            return Err(StepError::Damaged);
-        }
-        self.locks.end(id);
-        let wait = if slots.is_empty() { AT_ONCE } else { Wait::Lazy };
-        let mut effects = Effects::new(Response::Done, wait);
-        for slot in slots {
-            if let Some(Stored::Intent { writes, .. }) =
-                self.delete(intent(id, *slot), &mut effects)
-            {
-                match outcome {
-                    Outcome::Committed => effects.writes.extend(writes),
-                    Outcome::Aborted => effects.response = Response::Discarded,
-                }
-            }
-        }
-        Ok(effects)
-    }
-
     /// Indexes the encoded copy, because the original keeps a connection's whole buffer alive.
     fn store(
         &mut self,
@@ -357,7 +254,7 @@ impl<W: Copy + Eq> Participant<W> {
     fn unindex(&mut self, record: TransactionRecord) -> Option<Stored> {
         let stored = self.index.remove(record)?;
         for (key, _) in stored.writes() {
-            self.locks.remove_intent(TransactionId(record.id), key.point());
+            self.locks.remove_stored(TransactionId(record.id), key.point());
         }
         Some(stored)
     }
@@ -378,7 +275,7 @@ impl<W: Copy + Eq> Participant<W> {
         self.unindex(record);
         let Some(stored) = self.index.insert(record, value, owner) else { return false };
         for (key, _) in stored.writes() {
-            self.locks.add_intent(TransactionId(record.id), key.point());
+            self.locks.add_stored(TransactionId(record.id), key.point(), LockMode::Exclusive);
         }
         true
     }
@@ -437,12 +334,13 @@ impl<W: Copy + Eq> Participant<W> {
 
     /// The memory of the locks and records, in bytes.
     pub fn n_bytes(&self) -> usize {
-        self.locks.n_bytes() + self.index.n_bytes
+        self.locks.n_bytes() + self.index.n_bytes + self.votes.n_bytes
     }
 
-    /// The keys and pages that intents would write.
+    /// The keys and pages that intents and votes would write.
     pub fn intent_keys(&self) -> impl Iterator<Item = &RecordKey> {
-        self.index.intent_keys()
+        let votes = self.votes.undecided().filter_map(|(_, indexed)| indexed.vote());
+        self.index.intent_keys().chain(votes.flat_map(|vote| &vote.writes).map(|(key, _)| key))
     }
 
     /// What finishing an attempt would write to a slot.
@@ -486,6 +384,8 @@ impl<W: Copy + Eq> Participant<W> {
             tickets: self.locks.n_attempts(),
             intents: count(Intent),
             decisions: count(Decision),
+            votes: self.votes.undecided().len(),
+            markers: self.votes.markers().len(),
             damaged_records: self.index.damaged.len(),
         }
     }

@@ -18,7 +18,7 @@ pub(crate) const MAX_REPORTED_ATTEMPTS: usize = 256;
 /// The most slots in one report.
 pub(crate) const MAX_REPORTED_SLOTS: usize = 8_192;
 /// The memory that is charged for each record and each write, besides their encoding.
-const OVERHEAD_BYTES: usize = 256;
+pub(crate) const OVERHEAD_BYTES: usize = 256;
 
 /// The value of a [`TransactionRecord`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -51,7 +51,7 @@ impl Lock {
     }
 }
 
-fn frame(head: &impl Codec, body: &impl Codec, version: ClusterVersion) -> Bytes {
+pub(crate) fn frame(head: &impl Codec, body: &impl Codec, version: ClusterVersion) -> Bytes {
     let n_bytes = encoded_bytes(head, version) + encoded_bytes(body, version);
     let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
     // Writing to memory cannot fail.
@@ -127,6 +127,7 @@ enum_codec!(Response {
     6 => Undecided,
     7 => Granted(grant),
     8 => Listed(listed),
+    9 => Unit(answer),
 });
 enum_codec!(Fetched {
     0 => Unread,

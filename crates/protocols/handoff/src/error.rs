@@ -67,6 +67,8 @@ pub enum OwnershipError {
     Retired { epoch: Epoch },
     #[error("handoff {id} is not finished on both sides")]
     UnfinishedHandoff { id: HandoffId },
+    #[error("other shards may still ask about this shard's recent transactions; retry")]
+    UnfinishedUnits,
     #[error("old records in the ranges are still being deleted; retry")]
     Preparing,
     #[error("{MAX_OPEN_HANDOFFS} handoffs are already open; retry when some have finished")]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use barrier::{Gate, Refusal};
 use engine::LogMarker;
+use planted::Bug;
 use shard_api::{Problem, SnapshotId};
 use shell::clock::since_boot;
 use store::TransactionRecordKind;
@@ -16,10 +17,17 @@ use crate::executor::locks::Locks;
 use crate::executor::range_table::{Claims, RangeTable};
 use crate::executor::transaction::ShardData;
 
+/// How long the preparation of a barrier waits for the shard's votes to be decided.
+pub(crate) const MAX_VOTE_WAIT: Duration = Duration::from_secs(2);
+/// How long units stay paused beyond that, if no hold follows.
+const HOLD_MARGIN: Duration = Duration::from_millis(500);
+
 /// A shard's part in the barriers of snapshots.
 #[derive(Default)]
 pub(in crate::executor) struct Barrier {
     pub(in crate::executor) gate: Gate<Claims>,
+    /// Until when parts of units are declined, measured since system boot.
+    pub(in crate::executor) units_paused_until: Duration,
 }
 
 /// What a step of the barrier borrows from the executor.
@@ -41,11 +49,18 @@ impl Barrier {
         request: BarrierRequest,
     ) -> bool {
         match request {
-            BarrierRequest::Prepare(reply) => drop(reply.send(self.check_hold(context))),
+            BarrierRequest::Prepare(reply) => {
+                let checked = self.check_hold(context);
+                if checked.is_ok() {
+                    self.units_paused_until = context.started_at + MAX_VOTE_WAIT + HOLD_MARGIN;
+                }
+                drop(reply.send(checked.map(|()| !has_votes(context))));
+            }
             BarrierRequest::Hold(id, max_pause, marker, reply) => {
                 drop(reply.send(self.hold(context, id, max_pause, marker)));
             }
             BarrierRequest::Release(id, reply) => {
+                self.units_paused_until = Duration::ZERO;
                 drop(reply.send(self.gate.release(
                     id.0,
                     &context.range_table.claims(),
@@ -75,6 +90,9 @@ impl Barrier {
         marker: Option<LogMarker>,
     ) -> Result<BegunHold, Problem> {
         self.check_hold(context)?;
+        if has_votes(context) {
+            return Err(undecided_votes());
+        }
         let participant = &context.locks.participant;
         if let Some(marker) = marker {
             // For a snapshot, the release finds out whether a damaged record matters.
@@ -94,6 +112,16 @@ impl Barrier {
             now_ms: context.now_ms,
         })
     }
+}
+
+/// If no shard has a vote during its hold, each unit is applied either everywhere or nowhere.
+fn has_votes(context: &BarrierContext<'_>) -> bool {
+    context.locks.participant.has_vote_in(|_| true) && !planted::is(Bug::BarrierIgnoresVotes)
+}
+
+/// The refusal of a shard that still has votes.
+pub(crate) fn undecided_votes() -> Problem {
+    Problem::new(503, "busy", "a transaction is waiting for another shard or a router")
 }
 
 fn busy(refusal: Refusal) -> Problem {

@@ -60,6 +60,14 @@ pub(crate) enum ControlRequest {
         /// Notified once no more writes will be pushed, and its tombstones have been submitted.
         closed: oneshot::Sender<()>,
     },
+    /// Declines the parts of units in the ranges of a capture, until that is closed.
+    DrainVotes {
+        id: HandoffId,
+        /// Receives the batch that has applied their last vote, or `None` while they have one.
+        drained: oneshot::Sender<Option<BatchNo>>,
+    },
+    /// Returns whether the shard has any vote or marker.
+    HasUnits(oneshot::Sender<bool>),
     /// Updates the statistics about stored data.
     Stored { stored: Stored, large_keys: Vec<LargeKey> },
     /// Takes a sample for INFO and publishes the current statistics to routers.
@@ -153,8 +161,8 @@ pub(crate) struct ReplicaSample {
 /// A step of a snapshot's barrier, with the channel for its result.
 #[derive(Debug)]
 pub(crate) enum BarrierRequest {
-    /// Checks that a hold could begin.
-    Prepare(oneshot::Sender<Result<(), Problem>>),
+    /// Checks that a hold could begin, and pauses units. Returns whether no vote is left.
+    Prepare(oneshot::Sender<Result<bool, Problem>>),
     /// Holds commands for at most this long, and logs the marker if there is one.
     Hold(SnapshotId, Duration, Option<LogMarker>, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.

@@ -46,6 +46,9 @@ impl Executor {
         let mut records = self.locks.participant.damaged().to_vec();
         let store = self.data.writer.store();
         let unlisted = self.locks.unlisted.iter().filter(|range| {
+            if self.locks.has_damaged_votes {
+                return true;
+            }
             let listed =
                 store.transaction_records(*range).try_for_each(|it| it.map(|it| records.push(it)));
             listed.map_err(log_failure).is_err()
@@ -71,6 +74,7 @@ impl Executor {
         self.load_records();
         let mut records = self.locks.participant.damaged().to_vec();
         records.retain(|record| check_point(&self.range_table, record.slot).is_ok());
+        self.locks.has_damaged_votes = false;
         let n_ranges = std::mem::take(&mut self.locks.unlisted).len();
         for record in &records {
             tracing::warn!(?record, "discarding the damaged record of a transaction");
@@ -89,8 +93,10 @@ impl Executor {
         let reported: Vec<_> = abandoned
             .map(|Abandoned { id, home, slots }| AbandonedTransaction { id: id.0, home, slots })
             .collect();
-        if reported != self.data.stats.abandoned_transactions {
-            self.data.stats.abandoned_transactions = reported;
+        let units = super::units::abandoned(&mut self.data, &mut self.locks, now);
+        let stats = &mut self.data.stats;
+        if (&reported, &units) != (&stats.abandoned_transactions, &stats.abandoned_units) {
+            (stats.abandoned_transactions, stats.abandoned_units) = (reported, units);
             self.publish_view();
         }
     }

@@ -9,7 +9,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
 use router_protocol::{RangeRefusal, RequestContext};
-use runner::{Backend, Call, LibrarySource, Limits, Scripts};
+use runner::{Backend, Call, LibrarySource, Limits, Scripts, suits_part};
 use store::RecordKey;
 
 use super::listing;
@@ -27,6 +27,8 @@ pub(super) struct ShardBackend<'a, 'data> {
     interruption: Interruption,
     /// The reply to TIME, once it has been called.
     time: Option<Duration>,
+    /// The only keys that a script may use, if it runs in a part of a unit.
+    confined_to: Option<&'a [RecordKey]>,
 }
 
 /// The reason behind a [`CommandError::Interrupted`].
@@ -59,8 +61,9 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
             return Err(NotRun::Refused(RangeRefusal::Frozen(slot)));
         }
         let interruption = Interruption::default();
+        let (has_switched, time, confined_to) = (false, None, None);
         let mut backend =
-            Self { transaction, guards, reach, has_switched: false, interruption, time: None };
+            Self { transaction, guards, reach, has_switched, interruption, time, confined_to };
         let result = body(&mut backend);
         match (backend.interruption.0.into_inner(), result) {
             (Some(reason), _) => Err(reason),
@@ -92,7 +95,25 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         }
     }
 
+    /// Makes the script escape if it does anything that the locks on `keys` do not cover.
+    pub(super) const fn confine_to(&mut self, keys: &'a [RecordKey]) {
+        self.confined_to = Some(keys);
+    }
+
+    fn check_unconfined(&self) -> Result<(), CommandError> {
+        if self.confined_to.is_some() {
+            Err(self.interruption.raise(NotRun::Escaped))
+        } else {
+            Ok(())
+        }
+    }
+
     fn check_call(&mut self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), NotRun> {
+        if let Some(keys) = self.confined_to
+            && !(suits_part(call.spec) && call.keys.iter().all(|key| keys.contains(key)))
+        {
+            return Err(NotRun::Escaped);
+        }
         self.transaction.check_space(call)?;
         self.reach.check_declared(call.spec, self.guards.hash, call.keys)?;
         for key in call.keys {
@@ -172,6 +193,7 @@ impl Backend for ShardBackend<'_, '_> {
         command: &Command,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
+        self.check_unconfined()?;
         let context = self.transaction.context;
         let broker = self.transaction.broker();
         messaging::stage(id, command, &context, broker, self.guards.range_table, limits)
@@ -179,6 +201,7 @@ impl Backend for ShardBackend<'_, '_> {
     }
 
     fn list(&mut self, id: Id, command: &Command, limits: Limits) -> Result<Reply, CommandError> {
+        self.check_unconfined()?;
         listing::run(id, command, self.transaction, self.guards, self.reach, limits)
             .map_err(|reason| self.interruption.raise(reason))
     }

@@ -6,7 +6,7 @@ use resp::redis::DATABASES;
 use ring::RangeSet;
 use router_protocol::RangeRefusal;
 use router_protocol::feed::Event;
-use store::{BatchNo, Flushes, Scope};
+use store::{BatchNo, Flushes, RecordKey, Scope};
 
 use crate::executor::check::check_point;
 use crate::executor::{Executor, NotRun};
@@ -45,7 +45,7 @@ impl Executor {
         Ok(batch)
     }
 
-    /// Orders a flush after the transactions that have prepared, and before the others. It cannot
+    /// Orders a flush after the transactions that have prepared or voted, and before the others. It cannot
     /// wait for them instead, because a busy shard always has some.
     fn flush_transactions(&mut self, scope: Scope, ranges: &RangeSet) -> Result<(), NotRun> {
         ranges.iter().try_for_each(|range| self.locks.check_readable(range))?;
@@ -54,11 +54,14 @@ impl Executor {
             Scope::Database(database) => self.locks.participant.revoke_in(database, covers),
             Scope::All => self.locks.participant.revoke(covers),
         }
-        let changed = self.locks.participant.flush_intents(|key| {
+        let includes = |key: &RecordKey| {
             ranges.contains(key.point())
                 && key.database().is_some_and(|database| scope.includes(database, key.key()))
-        });
-        for (record, value) in changed {
+        };
+        if !planted::is(Bug::FlushIgnoresVotes) {
+            self.locks.participant.flush_votes(self.data.writer.votes(), includes);
+        }
+        for (record, value) in self.locks.participant.flush_intents(includes) {
             self.transaction(0).store_record(record, Some(value));
         }
         Ok(())

@@ -8,12 +8,14 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
-use router_protocol::{Header, attempt, parse_exec};
+use router_protocol::{Header, RequestContext, attempt, parse_exec};
 use runner::{Call, Limits, Scripts, collect_keys};
 use store::{BatchNo, RecordKey, Store};
+use transactions::units::{Commands, Step};
 
 use super::backend::ShardBackend;
 use super::reach::Reach;
+use super::steps::decode_unit;
 use super::transact::{Effects, Invocation, Prefetch};
 use crate::executor::keys::Guards;
 use crate::executor::{CommandOutcome, Executor, Extent, NotRun, RecordRead, Transaction};
@@ -96,16 +98,34 @@ impl Executor {
                 let watched = transaction.watched.iter().map(|watched| watch(&watched.key));
                 watched.chain(transaction.commands).collect()
             }),
+            Some(Id::RingkvTxn) if let Some((_, Step::Run(part))) = decode_unit(command) => {
+                let mut plan = ReadPlan::default();
+                for Commands { context, frames } in part.commands {
+                    let commands = Vec::from_iter(frames.iter().filter_map(Command::from_frame));
+                    self.rehearse_all(context, "", &commands, &mut plan);
+                }
+                return plan;
+            }
             Some(Id::RingkvTxn) => {
                 return ReadPlan { cold_reads: self.rehearse_step(command), may_need_more: true };
             }
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(command).map(|it| it.2)),
             _ => vec![command.clone()],
         };
+        let mut plan = ReadPlan::default();
+        self.rehearse_all(header.context, spec.map_or("", |spec| spec.name), &commands, &mut plan);
+        plan
+    }
+
+    /// Adds what the commands of a request called `name` need to `plan`.
+    fn rehearse_all(
+        &mut self,
+        context: RequestContext,
+        name: &'static str,
+        commands: &[Command],
+        plan: &mut ReadPlan,
+    ) {
         let limits = self.limits.per_request();
-        let mut may_need_more = false;
-        let context = header.context;
-        let name = spec.map_or("", |spec| spec.name);
         let started = self.metrics.supervisor.start_command(context.user, name);
         let outcome = self.transact(
             Effects::Discarded,
@@ -113,16 +133,16 @@ impl Executor {
             &RangeSet::default(),
             None,
             |transaction, guards, scripts| {
-                may_need_more = touch_records(&commands, transaction, guards, scripts, limits);
+                plan.may_need_more |= touch_records(commands, transaction, guards, scripts, limits);
                 Ok(())
             },
         );
         self.metrics.supervisor.finish_command(started);
-        let mut cold_reads =
-            if let Err(NotRun::Cold(reads)) = outcome { reads } else { Vec::new() };
-        cold_reads.sort_unstable();
-        cold_reads.dedup();
-        ReadPlan { cold_reads, may_need_more }
+        if let Err(NotRun::Cold(reads)) = outcome {
+            plan.cold_reads.extend(reads);
+            plan.cold_reads.sort_unstable();
+            plan.cold_reads.dedup();
+        }
     }
 }
 

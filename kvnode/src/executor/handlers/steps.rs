@@ -11,6 +11,7 @@ use ring::{PAGE_DATABASE, colocated_slot};
 use router_protocol::RangeRefusal;
 use shell::clock::since_boot;
 use store::RecordKey;
+use transactions::units::Step;
 use transactions::{
     Admission, Grant, Lock, LockMode, Origins, Outcome, PubSubCommand, Request, Response,
     StepError, Ticket, TransactionId, Wait,
@@ -52,6 +53,14 @@ impl Executor {
         prefetch: Prefetch,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
+        if let Some((id, mut step)) = decode_unit(command).filter(|_| session.is_router) {
+            if let Step::Run(part) = &mut step
+                && !session.may_park(command)
+            {
+                part.patience = std::time::Duration::ZERO;
+            }
+            return self.unit_step(session, prefetch, id, step);
+        }
         self.check_admission(session)?;
         self.check_backlog()?;
         if command.len() == 3 && command.arg_is(1, "DISCARD") && command.arg_is(2, "DAMAGED") {
@@ -310,6 +319,10 @@ impl Executor {
 
 fn decode(command: &Command) -> Option<(TransactionId, Request)> {
     Request::decode(&command.arg_bytes(1).filter(|_| command.len() == 2)?)
+}
+
+pub(super) fn decode_unit(command: &Command) -> Option<(TransactionId, Step)> {
+    Step::decode(&command.arg_bytes(1).filter(|_| command.len() == 2)?)
 }
 
 fn step_error(error: StepError) -> CommandError {

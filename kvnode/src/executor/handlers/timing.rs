@@ -52,7 +52,7 @@ impl Executor {
 
 /// Whether a command does so little that reading the clock would slow it down noticeably.
 #[inline]
-fn is_quick(id: Id, command: &Command) -> bool {
+pub(super) fn is_quick(id: Id, command: &Command) -> bool {
     matches!(
         id,
         Id::Get | Id::Set | Id::SetEx | Id::PSetEx | Id::Incr | Id::IncrBy | Id::Decr | Id::DecrBy

@@ -38,6 +38,9 @@ impl Transaction<'_> {
         if self.on_cold == OnCold::Fail || !self.cold_reads.is_empty() {
             return Err(StoreError::WouldBlock.into());
         }
+        if self.staged.as_ref().is_some_and(|staged| staged.is_part) {
+            return Err(CommandError::Interrupted);
+        }
         if self.data.writer.store().is_disk_exhausted() {
             return Err(CommandError::limit(NO_SPACE));
         }

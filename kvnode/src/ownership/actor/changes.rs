@@ -3,9 +3,11 @@
 use handoff::{Acceptance, Epoch, HandoffId, HandoffTerms, OwnershipError, TrimKind, Version};
 use ring::RangeSet;
 use shard_api::{Change, Request};
+use tokio::sync::oneshot;
 
 use super::{Actor, ChangeError, DriverCommand, Message, Reply};
 use crate::executor::Admission;
+use crate::executor::{ControlRequest, ControlSender};
 use crate::store_work;
 
 /// A request that waits for stale records to be deleted from its ranges.
@@ -48,6 +50,9 @@ impl Actor {
         tracing::debug!(term = request.term, change = change.name(), "coordinator request");
         if matches!(change, Change::Receive { .. } | Change::Grant { .. }) {
             self.end_retirement().await;
+        }
+        if matches!(change, Change::Retire { .. }) && has_units(&self.env.control).await {
+            return self.defer_reply(reply, Err(OwnershipError::UnfinishedUnits.into()));
         }
         match self.decide(change) {
             Ok(None) => self.defer_reply(reply, Ok(())),
@@ -184,4 +189,11 @@ impl Actor {
         let overlaps = others.any(|other| !other.ranges().intersection(ranges).is_empty());
         if overlaps { Err(OwnershipError::Preparing) } else { Ok(()) }
     }
+}
+
+/// Whether the shard must stay, because recovery takes a retired shard for one that has not voted.
+async fn has_units(control: &ControlSender) -> bool {
+    let (reply, has_units) = oneshot::channel();
+    let _ = control.send(ControlRequest::HasUnits(reply));
+    has_units.await.unwrap_or(true)
 }

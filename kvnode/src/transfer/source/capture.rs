@@ -78,6 +78,14 @@ impl Capture {
     }
 }
 
+/// Keeps units out of the ranges. Once they have no vote, returns the batch that has applied the
+/// last one.
+pub(super) async fn drain_votes(context: &Context, id: HandoffId) -> Option<BatchNo> {
+    let (drained, is_drained) = oneshot::channel();
+    context.control.send(ControlRequest::DrainVotes { id, drained }).ok()?;
+    is_drained.await.ok()?
+}
+
 /// Waits until a write has been pushed, or forever if there is no queue.
 pub(super) async fn pushed(queue: Option<&CaptureQueue>) {
     match queue {

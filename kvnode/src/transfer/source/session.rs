@@ -158,7 +158,11 @@ impl Driver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.should_exit() {
             self.send_captured(session);
-            if self.may_freeze(session) {
+            if self.may_freeze(session)
+                && let Some(batch) = capture::drain_votes(&context, self.id).await
+            {
+                // After a crash, the frozen ranges must not have a vote again.
+                store_work::durable(&context.store, batch).await;
                 self.freeze(session).await?;
             }
             let queue = self.capture.as_ref().map(capture::Capture::queue);

@@ -38,6 +38,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
         ShardView {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
+            abandoned_units: Vec::new(),
             settings: Default::default(),
             max_value_bytes: None,
             shard,

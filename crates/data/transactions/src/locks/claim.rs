@@ -13,22 +13,22 @@ pub(super) struct Rank {
     pub(super) id: TransactionId,
 }
 
-/// Somebody's interest in a key.
+/// Somebody's interest in a key. An intent or a vote has a *stored* claim, which nothing wounds.
 #[derive(Debug)]
 pub(super) enum Claim<W> {
     Held { rank: Rank, mode: LockMode, fetched_at_ms: Option<u64> },
     Awaited { rank: Rank, mode: LockMode },
-    Intent(TransactionId),
+    Stored { id: TransactionId, mode: LockMode },
     Refused { waiter: W, reserved_until: Option<Duration> },
 }
 
 impl<W> Claim<W> {
     pub(super) const fn blocks_reads(&self) -> bool {
-        matches!(self, Self::Intent(_) | Self::Held { mode: LockMode::Exclusive, .. })
+        matches!(self, Self::Stored { mode, .. } | Self::Held { mode, .. } if matches!(mode, LockMode::Exclusive))
     }
 
     pub(super) const fn blocks_writes(&self) -> bool {
-        self.blocks_reads() || matches!(self, Self::Held { mode: LockMode::Shared, .. })
+        matches!(self, Self::Stored { mode, .. } | Self::Held { mode, .. } if !matches!(mode, LockMode::Soft))
     }
 
     /// The attempt that holds the key in at least this mode, if any does.
@@ -43,13 +43,9 @@ impl<W> Claim<W> {
         self.holder(min_mode).is_some_and(|rank| rank.id == id)
     }
 
-    /// Whether an attempt holds or awaits the key in order to write it.
+    /// Whether a transaction holds or awaits the key in order to write it.
     pub(super) const fn is_writer(&self) -> bool {
-        matches!(
-            self,
-            Self::Held { mode: LockMode::Exclusive, .. }
-                | Self::Awaited { mode: LockMode::Exclusive, .. }
-        )
+        self.blocks_reads() || matches!(self, Self::Awaited { mode: LockMode::Exclusive, .. })
     }
 }
 
@@ -65,7 +61,7 @@ pub(super) fn must_wait<W>(claims: &[Claim<W>], own: Rank, wanted: LockMode) -> 
         Claim::Held { mode, .. } | Claim::Awaited { mode, .. } if *mode < weakest_rival => false,
         Claim::Held { rank, .. } => *rank < own || *rank > own && planted::is(Bug::NoWounding),
         Claim::Awaited { rank, .. } => *rank < own,
-        Claim::Intent(_) => true,
+        Claim::Stored { mode, .. } => *mode >= weakest_rival,
         // The command waits for all holders, and an attempt may wait only for older ones.
         Claim::Refused { .. } => holders().all(|holder| holder < own),
     })

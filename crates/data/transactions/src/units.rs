@@ -1,0 +1,208 @@
+//! Pure. The messages of *units*: transactions that the shards execute themselves, and that are
+//! committed once every shard has logged its vote (ADR 81).
+//!
+//! A router sends each shard its [`Part`], and keeps a [`Tally`] of the answers.
+
+mod tally;
+pub(crate) mod votes;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ring::{ClusterVersion, DatabaseSet};
+use router_protocol::RequestContext;
+
+use crate::codec::{self, Codec, Sink, enum_codec, struct_codec};
+use crate::message::{Outcome, Priority, TransactionId};
+use crate::nominations::Candidate;
+use crate::wire::frame;
+
+pub use tally::{Tally, Verdict, recovered_outcome};
+pub use votes::{MARKER_LIFETIME, Report, Vote};
+
+/// The most shards in a unit. Each vote lists all of them.
+pub const MAX_MEMBERS: usize = 32;
+/// The time from the sending of a unit to its deadline. It is within the margin of a forwarded
+/// request's lease.
+pub const VOTING_PERIOD: Duration = Duration::from_millis(500);
+/// The lowest tag of a [`Step`]. Those below it belong to a [`Request`](crate::Request).
+const FIRST_TAG: u8 = 16;
+
+/// A shard that takes part in a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The incarnation of its volume.
+    pub incarnation: u128,
+    /// The session on which its part is sent. It cannot vote on any other.
+    pub session: u64,
+}
+
+/// The shards of a unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Roster {
+    /// The epoch of a ring document that lists all of them.
+    pub ring_epoch: u64,
+    /// If there is only one, it commits at once instead of voting.
+    pub members: Vec<Member>,
+}
+
+/// Consecutive commands of one client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commands {
+    /// Who has sent them.
+    pub context: RequestContext,
+    /// The RESP frame of each.
+    pub frames: Vec<Bytes>,
+}
+
+/// One shard's share of a unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// All shards of the unit.
+    pub roster: Roster,
+    /// The unit's age.
+    pub priority: Priority,
+    /// The Unix time in milliseconds, by the shard's clock, after which it must not vote.
+    pub deadline_ms: u64,
+    /// How long it may wait for locks. This ends any deadlock.
+    pub patience: Duration,
+    /// Whether its vote needs an fsync under `everysec`, because one request spans shards.
+    pub is_atomic: bool,
+    /// The worker that has sent it.
+    pub candidate: Option<Candidate>,
+    /// Whether it would rather be forwarded to the nominee of a key than wait for that key.
+    pub yields: bool,
+    /// The databases in which the JSON commands exist.
+    pub documents: DatabaseSet,
+    /// The most that its replies may take, in bytes.
+    pub max_reply_bytes: usize,
+    /// What to execute, in order.
+    pub commands: Vec<Commands>,
+}
+
+/// A request about a unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Locks the keys of a part, executes it on a staging area, and votes.
+    Run(Part),
+    /// Applies or deletes the vote, if there is one. An applied vote leaves a *marker*.
+    Finish {
+        /// It must be certain.
+        outcome: Outcome,
+        /// Whether the answer must wait for an fsync under `everysec`.
+        is_durable: bool,
+        /// As in [`Self::Forget`], for other units.
+        forgotten: Vec<TransactionId>,
+    },
+    /// Drops the markers of the sender's own units, which all their shards have finished.
+    Forget(Vec<TransactionId>),
+    /// Deletes the vote unless it is pinned, and keeps the part of this session from voting.
+    Retract(u64),
+    /// Pins the vote, or keeps the part of this session from voting.
+    Query(u64),
+    /// Drops a marker after recovery, unless the unit's own router may still ask about it.
+    Collect,
+}
+
+/// Why a shard has not voted. The part has had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decline {
+    /// Its deadline has passed, or is not plausible.
+    Late,
+    /// It has waited too long for a lock, or yields to a nominee.
+    Conflict,
+    /// One of its scripts does not suit a unit.
+    Script,
+    /// Only a transaction with locks and copies can run it, at least for now.
+    Unfit,
+}
+
+/// The result of one command of a part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Executed {
+    /// The reply, as a shard would send it.
+    pub reply: Bytes,
+    /// How long the command has taken, in nanoseconds.
+    pub nanos: usize,
+}
+
+/// What a shard knows about a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It has no vote and no marker, and will never vote.
+    Missing,
+    /// Like `Missing`, but it may have had a marker, and has forgotten the unit's session.
+    Forgotten,
+    /// Its vote stays until the outcome is known.
+    Pinned,
+    /// It has a marker.
+    Committed,
+}
+
+/// The answer to [`Step::Run`], [`Step::Retract`] or [`Step::Query`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The vote is committed.
+    Voted {
+        /// The shard's Unix time in milliseconds.
+        now_ms: u64,
+        /// One for each command.
+        results: Vec<Executed>,
+    },
+    /// The part will never vote.
+    Declined {
+        /// The shard's Unix time in milliseconds.
+        now_ms: u64,
+        /// Why not.
+        reason: Decline,
+    },
+    /// The answer to a question.
+    Stands(Standing),
+}
+
+impl Step {
+    /// Returns the frame of the command `RINGKV.TXN <payload>`.
+    pub fn encode(&self, id: TransactionId) -> Bytes {
+        frame(&id, self, ClusterVersion::NEWEST)
+    }
+
+    /// Decodes the argument of `RINGKV.TXN`. Returns `None` if it is malformed, or is a
+    /// [`Request`](crate::Request). Frames share the payload's memory.
+    pub fn decode(payload: &Bytes) -> Option<(TransactionId, Self)> {
+        payload.get(size_of::<TransactionId>()).filter(|tag| **tag >= FIRST_TAG)?;
+        codec::decode(payload)
+    }
+}
+
+enum_codec!(Step {
+    16 => Run(part),
+    17 => Finish { outcome, is_durable, forgotten },
+    18 => Forget(ids),
+    19 => Retract(session),
+    20 => Query(session),
+    21 => Collect,
+});
+enum_codec!(Answer {
+    0 => Voted { now_ms, results },
+    1 => Declined { now_ms, reason },
+    2 => Stands(standing),
+});
+enum_codec!(Decline { 0 => Late, 1 => Conflict, 2 => Script, 3 => Unfit, });
+enum_codec!(Standing { 0 => Missing, 1 => Forgotten, 2 => Pinned, 3 => Committed, });
+
+struct_codec!(Member { incarnation, session });
+struct_codec!(Roster { ring_epoch, members });
+struct_codec!(Commands { context, frames });
+struct_codec!(Executed { reply, nanos });
+struct_codec!(Part {
+    roster,
+    priority,
+    deadline_ms,
+    patience,
+    is_atomic,
+    candidate,
+    yields,
+    documents,
+    max_reply_bytes,
+    commands
+});

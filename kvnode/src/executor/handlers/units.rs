@@ -1,0 +1,91 @@
+//! Shell. Executes the steps of units (ADR 81). Those that end a unit never wait for memory, space
+//! or a barrier, because those may be waiting for them.
+
+use commands::Session;
+use planted::Bug;
+use receipts::SessionId;
+use resp::redis::Reply;
+use store::Durability;
+use transactions::units::{Answer, Standing, Step};
+use transactions::{Outcome, Response, TransactionId};
+
+use super::transact::Prefetch;
+use crate::executor::locks::DAMAGED;
+use crate::executor::transaction::{OnCold, Transaction};
+use crate::executor::{CommandOutcome, Executor, NotRun};
+
+impl Executor {
+    pub(super) fn unit_step(
+        &mut self,
+        session: &Session,
+        prefetch: Prefetch,
+        id: TransactionId,
+        step: Step,
+    ) -> Result<CommandOutcome, NotRun> {
+        self.check_admission(session)?;
+        if self.locks.has_damaged_votes {
+            return Err(DAMAGED.into());
+        }
+        let done = || Reply::Bulk(Response::Done.encode());
+        let participant = &mut self.locks.participant;
+        let (log, sessions) = self.data.writer.votes_and_receipts();
+        let (standing, part_session) = match step {
+            Step::Run(part) => return self.run_part(session, prefetch, id, part),
+            Step::Finish { outcome, is_durable, forgotten } => {
+                forgotten.into_iter().for_each(|id| participant.forget_unit(log, id, |_| false));
+                self.finish_unit(id, outcome)?;
+                return Ok(self.once_finished(done(), is_durable));
+            }
+            Step::Forget(ids) => {
+                ids.into_iter().for_each(|id| participant.forget_unit(log, id, |_| false));
+                return Ok(CommandOutcome::ReplyLazily(done(), 0));
+            }
+            Step::Collect => {
+                participant.forget_unit(log, id, |session| sessions.knows(SessionId(session)));
+                return Ok(CommandOutcome::ReplyLazily(done(), 0));
+            }
+            Step::Retract(session) => (participant.retract(log, id), SessionId(session)),
+            Step::Query(session) => (participant.query(log, id), SessionId(session)),
+        };
+        let standing = standing.unwrap_or_else(|| {
+            // A part that was sent on this very connection has arrived before the question.
+            if session.receipts != Some(part_session) && !planted::is(Bug::QueryKeepsSession) {
+                sessions.close(part_session);
+            }
+            if sessions.knows(part_session) { Standing::Missing } else { Standing::Forgotten }
+        });
+        let reply = Reply::Bulk(Response::Unit(Answer::Stands(standing)).encode());
+        if planted::is(Bug::AnswerBeforeSync) {
+            return Ok(CommandOutcome::Reply(reply, 0));
+        }
+        Ok(CommandOutcome::ReplyWhenDurable(reply, self.data.writer.last_batch()))
+    }
+
+    /// Applies or deletes a vote. Its writes get their versions now, as a handoff requires.
+    fn finish_unit(&mut self, id: TransactionId, outcome: Outcome) -> Result<(), NotRun> {
+        let max_time = self.limits.max_transaction_time;
+        let participant = &mut self.locks.participant;
+        // The part has decided which keys are live.
+        let mut transaction =
+            Transaction::new(&mut self.data, &self.captures, 0, max_time, OnCold::Wait);
+        if outcome == Outcome::Committed {
+            transaction.stage_expiries(participant.staged_writes(id))?;
+        }
+        let writes = participant.finish_unit(transaction.shard_data().writer.votes(), id, outcome);
+        transaction.apply_writes(writes);
+        self.locks.last_finish = self.data.writer.last_batch();
+        Ok(())
+    }
+
+    /// No client waits for a FINISH, unless it is blocked on one of its keys.
+    fn once_finished(&self, reply: Reply, is_durable: bool) -> CommandOutcome {
+        let batch = self.data.writer.last_batch();
+        if !is_durable && self.store().durability() != Durability::Always {
+            CommandOutcome::Reply(reply, batch)
+        } else if self.data.waiters.has_writes() {
+            CommandOutcome::ReplyWhenDurable(reply, batch)
+        } else {
+            CommandOutcome::ReplyLazily(reply, batch)
+        }
+    }
+}
