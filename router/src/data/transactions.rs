@@ -1,9 +1,10 @@
 //! Shell. A worker's service for transactions across shards (ADR 44).
 //!
-//! The [`scheduler`] divides the submitted requests into batches. Each [`batch`] gets one
-//! [`attempt`], which locks its keys and runs it on copies, and then a [`commit`]. Requests that do
-//! not finish return to the scheduler. If a key is unavailable, they wait there for a [`probe`].
-//! Those for a key that many workers contend for are subject to [`forwarding`].
+//! The [`scheduler`] divides the submitted requests into batches. If the shards can execute a
+//! [`batch`], it runs as a [`unit`](mod@unit). Otherwise it gets one [`attempt`], which locks its keys
+//! and runs it on copies, and then a [`commit`]. Requests that do not finish return to the
+//! scheduler. If a key is unavailable, they wait there for a [`probe`]. Those for a key that many
+//! workers contend for are subject to [`forwarding`].
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -43,6 +44,7 @@ mod memory;
 mod probe;
 mod routes;
 mod scheduler;
+mod unit;
 
 use backlogs::Backlogs;
 use cause::Cause;
@@ -51,6 +53,7 @@ use job::{Job, Origin};
 use link::Link;
 use routes::{Peer, Routes};
 use scheduler::{Entry, Scheduler};
+use unit::{Forecast, Forgotten};
 
 /// Registers a key that a script has read with its client's tracking.
 pub(crate) type Track = Box<dyn Fn(&[u8])>;
@@ -93,6 +96,8 @@ pub(crate) struct Transactions {
     retired: RefCell<Vec<Rc<Link>>>,
     scripts: RefCell<Scripts>,
     hints: RefCell<Hints>,
+    forecast: RefCell<Forecast>,
+    forgotten: RefCell<Forgotten>,
     backlogs: RefCell<Backlogs>,
     random: RefCell<SplitMix64>,
     directory: RefCell<Directory>,
@@ -116,6 +121,8 @@ impl Transactions {
             retired: RefCell::default(),
             scripts: RefCell::new(Scripts::new(Arc::clone(&thread.router.supervisor))),
             hints: RefCell::default(),
+            forecast: RefCell::default(),
+            forgotten: RefCell::default(),
             backlogs: RefCell::default(),
             random: RefCell::new(SplitMix64::new(OsRng.next_u64())),
             directory: RefCell::new(Directory::new(thread.id)),
@@ -194,7 +201,7 @@ impl Transactions {
         loop {
             self.may_start.notified().await;
             self.forward_waiting();
-            let batches = self.scheduler.borrow_mut().start(self.thread.now());
+            let batches = self.scheduler.borrow_mut().start(self.thread.now(), self.tries_units());
             for (id, batch) in batches {
                 self.n_batches.update(|n| n + 1);
                 self.tasks.spawn_local(batch::run(Rc::clone(self), id, batch));
@@ -206,6 +213,7 @@ impl Transactions {
     pub(crate) fn install(&self, table: &Arc<Table>) {
         let new = Rc::new(self.routes().updated(Arc::clone(table), &self.thread));
         let old = self.routes.replace(Rc::clone(&new));
+        self.forecast.borrow_mut().retain_shards(|it| new.peer_of(it).is_some());
         let gone = old.peers.iter().filter(|peer| !new.peers.contains(peer));
         for link in gone.flat_map(Peer::links) {
             link.retire(table.lists(link.shard()));
@@ -221,6 +229,7 @@ impl Transactions {
             link.tick(now, routes.table.is_busy(link.shard()));
         }
         self.tick_forwarding();
+        drop(self.forget_units());
         let expired = self.scheduler.borrow_mut().expire(now, |cause| self.timeout(cause));
         self.complete(expired.into_iter().map(|(entry, cause)| {
             let error = cause.error(now - entry.delayed_since.unwrap_or(now));
@@ -234,6 +243,7 @@ impl Transactions {
         self.linger().await;
         self.tasks.close();
         self.tasks.wait().await;
+        self.forget_units().await;
     }
 
     /// Closes the links, because the router is stopping.

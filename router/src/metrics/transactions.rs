@@ -27,7 +27,7 @@ const MIN_SAMPLES: u64 = 2;
 type Selector = fn(&TransactionCounters) -> &LocalCounter;
 
 /// The field of INFO and the help text of each counter. Its metric has the name after `ringkv_`.
-pub(super) const COUNTERS: [(&str, &str, Selector); 12] = [
+pub(super) const COUNTERS: [(&str, &str, Selector); 14] = [
     (
         "ringkv_transactions",
         "Completed transactions across shards, each a batch of requests",
@@ -57,6 +57,12 @@ pub(super) const COUNTERS: [(&str, &str, Selector); 12] = [
         "Attempts whose shards' clocks were over 100 ms apart",
         |of| &of.skews,
     ),
+    ("ringkv_units", "Transactions that the shards executed and committed in one round", |of| {
+        &of.units
+    }),
+    ("ringkv_unit_fallbacks", "Units whose requests needed locks and copies after all", |of| {
+        &of.unit_fallbacks
+    }),
     ("ringkv_marked_reads", "Reads across shards that needed no transaction", |of| &of.reads),
     ("ringkv_marked_read_repeats", "Second rounds of reads without a transaction", |of| {
         &of.read_repeats
@@ -80,6 +86,8 @@ pub(crate) struct TransactionCounters {
     pub(crate) recoveries: LocalCounter,
     pub(crate) splits: LocalCounter,
     pub(crate) skews: LocalCounter,
+    pub(crate) units: LocalCounter,
+    pub(crate) unit_fallbacks: LocalCounter,
     pub(crate) reads: LocalCounter,
     pub(crate) read_repeats: LocalCounter,
     pub(crate) read_fallbacks: LocalCounter,

@@ -36,6 +36,7 @@ use super::scheduler::{Batch, HolderId, PATIENCE};
 use crate::error_replies::{MORE_MEMORY, error_reply};
 use crate::routing::table::ShardIndex;
 use modes::{Modes, yield_key};
+pub(super) use modes::{options, yields_to_nominees};
 
 /// The size of a record in a response, apart from its value.
 const ITEM_BYTES: usize = 64;
@@ -124,7 +125,7 @@ impl<'a> Attempt<'a> {
             standings: vec![Cell::new(Standing::Unasked); routes.peers.len()],
             routes,
             withheld: RefCell::default(),
-            options: modes::options(service, batch),
+            options: options(service, batch),
             modes: RefCell::new(Modes::of(batch)),
         }
     }
@@ -147,7 +148,7 @@ impl<'a> Attempt<'a> {
 
     /// Whether starting over voluntarily cannot starve a request.
     pub(super) fn may_yield(&self) -> bool {
-        self.jobs().all(|job| job.n_failures < MAX_YIELDS)
+        may_yield(self.batch)
     }
 
     fn budget(&self) -> Budget {
@@ -437,6 +438,10 @@ impl<'a> Attempt<'a> {
             None => AbortReason::Retry(cause),
         }
     }
+}
+
+fn may_yield(batch: &Batch<Job>) -> bool {
+    batch.entries.iter().all(|entry| entry.job.n_failures < MAX_YIELDS)
 }
 
 /// See [`Rehearsal::needing`]. On another thread, a rehearsal waits only for its first request.

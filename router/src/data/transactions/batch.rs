@@ -19,7 +19,7 @@ use super::commit::Committer;
 use super::job::{Job, Origin};
 use super::memory::Reservation;
 use super::scheduler::{Batch, Entry, HolderId, Sharing};
-use super::{Completion, Transactions, probe};
+use super::{Completion, Transactions, probe, unit};
 use crate::error_replies::{outcome_unknown, reply_lost};
 
 /// The delay before further attempts, once the immediate retries have failed.
@@ -27,7 +27,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_m
 const IMMEDIATE_RETRIES: u32 = 2;
 
 /// One for each request of a batch. `None` means that it returns to the scheduler.
-type Completions = Vec<Option<Completion>>;
+pub(super) type Completions = Vec<Option<Completion>>;
 
 /// How an attempt has ended.
 enum AttemptOutcome {
@@ -39,13 +39,15 @@ enum AttemptOutcome {
 
 pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: Batch<Job>) {
     let priority = assign_priority(&service, &mut batch.entries);
-    let Some(mut memory) = wait_to_start(&service, &batch.entries).await else {
+    let Some(memory) = wait_to_start(&service, &batch.entries).await else {
         let error = Cause::Memory.error(service.thread.retry_timeout());
         let failed =
             |job: &Job| (job.reserved_bytes > 0).then(|| Completion::Failed(error.clone()));
         let completions = batch.entries.iter().map(|entry| failed(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
     };
+    // A unit's deadline counts from before the check of its leases.
+    let now = service.thread.clock.monotonic();
     if batch.entries.iter().any(|Entry { job, delayed_since, .. }| {
         delayed_since.is_some_and(|since| is_abandoned(job, since)) || is_obsolete(&service, job)
     }) {
@@ -53,6 +55,20 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
         let completions = batch.entries.iter().map(|entry| returned(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
     }
+    if batch.is_unit {
+        unit::run(&service, holder, batch, (priority, now), memory).await;
+    } else {
+        Box::pin(run_on_copies(service, holder, batch, priority, memory)).await;
+    }
+}
+
+async fn run_on_copies(
+    service: Rc<Transactions>,
+    holder: HolderId,
+    batch: Batch<Job>,
+    priority: Priority,
+    mut memory: Reservation,
+) {
     let (outcome, mut committer) = {
         let attempt = Attempt::new(&service, holder, &batch, priority);
         tokio::select! {
@@ -66,7 +82,10 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
     let mut entries = batch.entries;
     let mut obstacle = None;
     let completions = match outcome {
-        AttemptOutcome::Committed(verdicts) => after_commit(&service, verdicts, priority),
+        AttemptOutcome::Committed(verdicts) => {
+            service.observe_scripts(&entries);
+            after_commit(&service, verdicts, priority)
+        }
         AttemptOutcome::Unknown(verdicts) => {
             let n_run = verdicts.iter().take_while(|it| matches!(it, Verdict::Reply(_))).count();
             in_doubt(&service, &entries, n_run, home.as_deref().unwrap_or_default())

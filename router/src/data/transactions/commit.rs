@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use ring::Point;
 use shard_api::view::AbandonedTransaction;
 use shell::backoff::Backoff;
 use tokio::time::sleep;
@@ -20,7 +21,8 @@ use super::routes::Peer;
 use crate::routing::wait_reason::WaitReason;
 
 /// The delay before a step is repeated.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+pub(super) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
 /// Interval between checks for abandoned transactions.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a table may still list a transaction that has been recovered.
@@ -110,31 +112,47 @@ impl<'a> Committer<'a> {
     }
 }
 
+/// The recoveries that are running, or have just ended. Each shard reports only its own intents, so
+/// one is named by its transaction and its first slot.
+type Recoveries = Rc<RefCell<BTreeSet<(u64, Option<Point>)>>>;
+
 impl Transactions {
-    /// Finishes the transactions that shards report as abandoned, until dropped. Several routers
-    /// may safely finish the same one.
+    /// Finishes the transactions and units that shards report as abandoned, until dropped. Several
+    /// routers may safely finish the same one.
     pub(crate) async fn recover_all(self: Rc<Self>) {
-        let in_flight = Rc::new(RefCell::new(BTreeSet::new()));
+        let running = Recoveries::default();
         loop {
             sleep(RECOVERY_INTERVAL).await;
-            for abandoned in &self.routes().table.abandoned_transactions {
-                let AbandonedTransaction { id, home, slots } = abandoned;
-                // Each shard reports only its own intents.
-                let report = (TransactionId(*id), slots.first().copied());
-                if !in_flight.borrow_mut().insert(report) {
-                    continue;
-                }
-                let commit = Commit::recover(*home, slots.clone());
-                let service = Rc::clone(&self);
-                let in_flight = Rc::clone(&in_flight);
-                tokio::task::spawn_local(async move {
-                    if Committer::new(&service, report.0, commit).clean_up().await {
-                        service.thread.counters.transactions.recoveries.add(1);
-                        sleep(VIEW_LAG).await;
-                    }
-                    in_flight.borrow_mut().remove(&report);
+            let table = &self.routes().table;
+            for AbandonedTransaction { id, home, slots } in &table.abandoned_transactions {
+                let (id, commit) = (TransactionId(*id), Commit::recover(*home, slots.clone()));
+                self.recover(&running, (id.0, slots.first().copied()), async move |service| {
+                    Committer::new(service, id, commit).clean_up().await
                 });
             }
+            for unit in table.abandoned_units.iter().cloned() {
+                self.recover(&running, (unit.id, None), async |it| it.recover_unit(unit).await);
+            }
         }
+    }
+
+    /// Starts a recovery, which returns whether it has succeeded, unless it is running.
+    fn recover(
+        self: &Rc<Self>,
+        running: &Recoveries,
+        name: (u64, Option<Point>),
+        recovery: impl AsyncFnOnce(&Self) -> bool + 'static,
+    ) {
+        if !running.borrow_mut().insert(name) {
+            return;
+        }
+        let (service, running) = (Rc::clone(self), Rc::clone(running));
+        tokio::task::spawn_local(async move {
+            if recovery(&service).await {
+                service.thread.counters.transactions.recoveries.add(1);
+                sleep(VIEW_LAG).await;
+            }
+            running.borrow_mut().remove(&name);
+        });
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct Job {
     /// Set by the first attempt.
     pub(super) priority: Option<Priority>,
     pub(super) n_failures: u32,
+    /// In how many aborted units it has been.
+    pub(super) n_units: u8,
     /// How many of the failures were lost locks.
     n_conflicts: u32,
     /// How many attempts it has been given after its time was up.
@@ -63,6 +65,7 @@ impl Job {
             track: None,
             priority: None,
             n_failures: 0,
+            n_units: 0,
             n_conflicts: 0,
             n_late_attempts: 0,
             patience: PATIENCE,
@@ -112,6 +115,7 @@ impl Transactions {
             n_bytes: job.request.n_bytes() - job.request.script_bytes(),
             mode: LockMode::Soft,
             sharing: Sharing::SameShards,
+            may_be_unit: self.suits_unit(&job, &routes),
             delayed_since: None,
             job,
         };

@@ -68,7 +68,7 @@ pub(super) struct Answer {
 pub(super) enum StepKind {
     /// A LOCK that does not wait if another worker is the nominee of one of its keys.
     YieldingLock,
-    /// A COMMIT, whose receipt is fetched if the connection is lost.
+    /// A COMMIT or a part of a unit, whose receipt is fetched if the connection is lost.
     Commit,
     Other,
 }
@@ -140,7 +140,6 @@ impl Link {
 
     /// The session of the open connection, once the shard has confirmed it. A step that is sent now
     /// runs under this session, or not at all.
-    #[expect(dead_code, reason = "no step names its session")]
     pub(super) fn session(&self) -> Option<SessionId> {
         self.channel.queue.borrow().session().filter(|_| self.check_open().is_ok())
     }

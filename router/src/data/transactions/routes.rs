@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use handoff::Incarnation;
 use ring::{Point, RingRange};
 use tokio::time::Instant;
 use transactions::{Lock, LockMode, LockOptions, Priority, Request, TransactionId};
@@ -19,7 +20,7 @@ use crate::routing::wait_reason::WaitReason;
 #[derive(Clone)]
 pub(super) struct Peer {
     pub(super) locks: Rc<Link>,
-    durable: Rc<Link>,
+    pub(super) durable: Rc<Link>,
 }
 
 impl PartialEq for Peer {
@@ -107,6 +108,11 @@ impl Routes {
     pub(super) fn owner(&self, point: Point) -> Result<&Peer, Cause> {
         let peer = self.index(point).and_then(|index| self.peers.get(index as usize));
         peer.ok_or_else(|| self.unowned(point))
+    }
+
+    /// The shard whose volume has this incarnation.
+    pub(super) fn peer_of(&self, incarnation: u128) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.shard().incarnation == Some(Incarnation(incarnation)))
     }
 
     /// A point with another owner than `point`, if there is one. All routers choose the same.

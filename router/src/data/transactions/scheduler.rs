@@ -5,9 +5,10 @@
 //! shards' locks provide the isolation. The one guarantee made here is that a client is in at most
 //! one batch at a time, with its requests adjacent and in order.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use foldhash::{HashMap, HashMapExt as _, HashSet, HashSetExt as _};
 use ring::Point;
 use tokio::time::Instant;
 use transactions::LockMode;
@@ -45,6 +46,8 @@ pub(super) struct Entry<T> {
     /// The strongest kind of lock that it needs.
     pub(super) mode: LockMode,
     pub(super) sharing: Sharing,
+    /// Whether the shards can execute it themselves.
+    pub(super) may_be_unit: bool,
     /// When it first failed, or met a slow holder. Waiting for its turn does not count.
     pub(super) delayed_since: Option<Instant>,
     pub(super) job: T,
@@ -71,6 +74,8 @@ pub(super) struct Batch<T> {
     pub(super) mode: LockMode,
     /// Whether some of the requests are unrelated.
     pub(super) is_mixed: bool,
+    /// Whether it runs as a unit. Its requests are then all related.
+    pub(super) is_unit: bool,
 }
 
 struct Holder {
@@ -169,7 +174,7 @@ impl<T> Scheduler<T> {
     }
 
     /// Starts every request that need not wait. Each batch must be passed to [`Self::finish`].
-    pub(super) fn start(&mut self, now: Instant) -> Vec<(HolderId, Batch<T>)> {
+    pub(super) fn start(&mut self, now: Instant, tries_units: bool) -> Vec<(HolderId, Batch<T>)> {
         let mut grouping = Grouping::new(self.turns.len());
         // The keys of waiting requests, which those behind them could otherwise keep busy forever.
         let mut for_writers = HashSet::new();
@@ -195,7 +200,11 @@ impl<T> Scheduler<T> {
             }
             true
         });
-        grouping.into_batches().into_iter().map(|it| (self.register(&it, now), it)).collect()
+        grouping
+            .into_batches(tries_units)
+            .into_iter()
+            .map(|it| (self.register(&it, now), it))
+            .collect()
     }
 
     fn register(&mut self, batch: &Batch<T>, now: Instant) -> HolderId {

@@ -9,7 +9,7 @@ use runner::{Needs, Rehearsal};
 use store::RecordKey;
 use transactions::{Candidate, Extent, Lock, LockMode, LockOptions, Write};
 
-use super::{AbortReason, Attempt, needing};
+use super::{AbortReason, Attempt, may_yield, needing};
 use crate::PipelineOrder;
 use crate::data::transactions::Transactions;
 use crate::data::transactions::job::Job;
@@ -37,7 +37,10 @@ impl Modes {
 }
 
 /// The options that all LOCKs of a batch have in common.
-pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions {
+pub(in crate::data::transactions) fn options(
+    service: &Transactions,
+    batch: &Batch<Job>,
+) -> LockOptions {
     let thread = &service.thread;
     let jobs = || batch.entries.iter().map(|entry| &entry.job);
     let runs = || batch.entries.chunk_by(|one, other| one.client == other.client);
@@ -63,12 +66,19 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
     }
 }
 
+/// Whether a batch should go to a key's nominee instead of competing with it.
+pub(in crate::data::transactions) fn yields_to_nominees(
+    candidate: Option<Candidate>,
+    batch: &Batch<Job>,
+) -> bool {
+    candidate.is_some_and(|candidate| candidate.since_micros.is_none())
+        && may_yield(batch)
+        && batch.entries.iter().all(|entry| entry.job.may_be_forwarded)
+}
+
 impl Attempt<'_> {
-    /// Whether the batch should go to a key's nominee instead of competing with it.
     pub(super) fn yields_to_nominees(&self) -> bool {
-        self.options.candidate.is_some_and(|candidate| candidate.since_micros.is_none())
-            && self.may_yield()
-            && self.jobs().all(|job| job.may_be_forwarded)
+        yields_to_nominees(self.options.candidate, self.batch)
     }
 
     /// Chooses the modes for a later round, and claims its exclusive keys. If another batch or a

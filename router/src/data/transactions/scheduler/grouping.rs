@@ -2,17 +2,19 @@
 //!
 //! Requests that have a client or a key in common would wait for each other, so they form a group.
 //! Groups that depend on the same shards then share a batch, and so its messages and commits. A
-//! shard that fails therefore takes no unrelated request with it.
+//! shard that fails therefore takes no unrelated request with it. A group that can run as a unit
+//! stays by itself, because its parts share messages and commits anyway.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
+use foldhash::{HashMap, HashMapExt as _};
 use ring::Point;
 use transactions::LockMode;
 
 use super::{Batch, Entry, Sharing};
 
 /// The limits of a batch. A single request may exceed them.
-pub(crate) const MAX_BATCH_REQUESTS: usize = 256;
+pub(crate) const MAX_BATCH_REQUESTS: usize = 1_024;
 pub(super) const MAX_BATCH_KEYS: usize = 4_096;
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The limit for unrelated requests, because a conflict on any key delays all of them.
@@ -27,12 +29,14 @@ struct Summary {
     shards: u128,
     mode: LockMode,
     sharing: Sharing,
+    may_be_unit: bool,
 }
 
 impl Summary {
     fn of<T>(entry: &Entry<T>) -> Self {
-        let Entry { n_bytes, shards, mode, sharing, .. } = *entry;
-        Self { n_requests: 1, n_keys: entry.points().count(), n_bytes, shards, mode, sharing }
+        let Entry { n_bytes, shards, mode, sharing, may_be_unit, .. } = *entry;
+        let n_keys = entry.points().count();
+        Self { n_requests: 1, n_keys, n_bytes, shards, mode, sharing, may_be_unit }
     }
 
     /// Returns `None` unless both fit into one batch.
@@ -44,6 +48,7 @@ impl Summary {
             shards: self.shards | other.shards,
             mode: self.mode.max(other.mode),
             sharing: self.sharing.min(other.sharing),
+            may_be_unit: self.may_be_unit && other.may_be_unit,
         };
         let fits = both.n_requests <= MAX_BATCH_REQUESTS
             && both.n_keys <= MAX_BATCH_KEYS
@@ -113,16 +118,18 @@ impl<T> Grouping<T> {
         own_group.is_some()
     }
 
-    pub(super) fn into_batches(self) -> Vec<Batch<T>> {
+    pub(super) fn into_batches(self, tries_units: bool) -> Vec<Batch<T>> {
         let mut batches: Vec<Batch<T>> = Vec::new();
         let mut batch_of_node: Vec<usize> = Vec::with_capacity(self.nodes.len());
         // The batch that accepts more groups, by its shards and its kind of lock.
         let mut open: HashMap<(u128, LockMode), (usize, Summary)> = HashMap::new();
         for (entry, Node { parent, summary }) in self.entries.into_iter().zip(self.nodes) {
-            let Summary { shards, mode, sharing, .. } = summary;
+            let Summary { shards, mode, sharing, may_be_unit, .. } = summary;
+            let is_unit = tries_units && may_be_unit && mode == LockMode::Exclusive;
+            let may_mix = sharing == Sharing::SameShards && !is_unit;
             let index = if let Some(index) = batch_of_node.get(parent) {
                 *index
-            } else if sharing == Sharing::SameShards
+            } else if may_mix
                 && let Some((index, total)) = open.get_mut(&(shards, mode))
                 && let Some(both) = total.join(summary).filter(|it| it.n_keys <= MAX_MIXED_KEYS)
             {
@@ -130,10 +137,10 @@ impl<T> Grouping<T> {
                 batches[*index].is_mixed = true;
                 *index
             } else {
-                if sharing == Sharing::SameShards {
+                if may_mix {
                     open.insert((shards, mode), (batches.len(), summary));
                 }
-                batches.push(Batch { entries: Vec::new(), mode, is_mixed: false });
+                batches.push(Batch { entries: Vec::new(), mode, is_mixed: false, is_unit });
                 batches.len() - 1
             };
             batch_of_node.push(index);

@@ -19,6 +19,7 @@ fn write(client: u64, keys: &[usize]) -> Entry<usize> {
         n_bytes: 1,
         mode: LockMode::Exclusive,
         sharing: Sharing::SameShards,
+        may_be_unit: false,
         delayed_since: None,
         job: 0,
     }
@@ -43,7 +44,7 @@ impl Fixture {
     /// Adds requests, and returns the clients of the requests in each batch that starts.
     fn submit(&mut self, entries: impl IntoIterator<Item = Entry<usize>>) -> Vec<Vec<u64>> {
         entries.into_iter().for_each(|entry| self.scheduler.push(entry));
-        let started = self.scheduler.start(self.now);
+        let started = self.scheduler.start(self.now, true);
         let clients = |batch: &Batch<usize>| batch.entries.iter().map(|it| it.client).collect();
         let clients = started.iter().map(|(_, batch)| clients(batch)).collect();
         self.running.extend(started);
