@@ -11,9 +11,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const MAX_SCRIPTS: usize = 4_096;
 /// How often a script that has escaped runs as a transaction before a shard may try it again.
 const SKIPPED_TRIES: u8 = 32;
-/// A client that sends more unknown scripts than this in a row probably generates them. Running
-/// each one alone would teach nothing, so they are pipelined.
-pub(crate) const MAX_TRIALS_IN_A_ROW: u8 = 32;
 
 /// Identifies the scripts of a request, and the way in which they are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,64 +44,28 @@ fn hash_call(call: &Command, text_hash: u64, spans_slots: bool) -> u64 {
     xxh3_64_with_seed(&text_hash.to_le_bytes(), u64::from(has_tag) + 2 * u64::from(spans_slots))
 }
 
-/// What a script has done so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Behavior {
-    /// It has always stayed in its slot, so it may be pipelined.
-    Stayed,
-    /// It has left its slot or its shard, and skips its shard this many more times.
-    Escaped(u8),
-}
-
-/// Limits how many of one client's scripts run alone because their behavior is unknown.
+/// The scripts that have left their slot or their shard on a data thread, and how many more times
+/// each skips its shard.
 #[derive(Debug, Default)]
-pub(crate) struct Trials {
-    /// How many of the client's latest scripts were all unknown.
-    n_in_a_row: u8,
-}
-
-impl Trials {
-    /// Records the client's next script, and returns whether it should run alone.
-    pub(crate) const fn record(&mut self, is_known: bool) -> bool {
-        self.n_in_a_row = if is_known { 0 } else { self.n_in_a_row.saturating_add(1) };
-        !is_known && self.n_in_a_row <= MAX_TRIALS_IN_A_ROW
-    }
-}
-
-/// The behavior of the scripts that a data thread has seen.
-#[derive(Debug, Default)]
-pub(crate) struct ScriptHistory(BTreeMap<Fingerprint, Behavior>);
+pub(crate) struct ScriptHistory(BTreeMap<Fingerprint, u8>);
 
 impl ScriptHistory {
-    pub(crate) fn behavior(&self, script: Fingerprint) -> Option<Behavior> {
-        self.0.get(&script).copied()
-    }
-
-    pub(crate) fn record_stay(&mut self, script: Fingerprint) {
-        self.make_room();
-        self.0.entry(script).or_insert(Behavior::Stayed);
+    pub(crate) fn has_escaped(&self, script: Fingerprint) -> bool {
+        self.0.contains_key(&script)
     }
 
     pub(crate) fn record_escape(&mut self, script: Fingerprint) {
-        self.make_room();
-        self.0.insert(script, Behavior::Escaped(SKIPPED_TRIES));
+        if self.0.len() >= MAX_SCRIPTS {
+            self.0.clear();
+        }
+        self.0.insert(script, SKIPPED_TRIES);
     }
 
     /// Decides whether to offer a script to the shard of its declared keys.
     pub(crate) fn tries_shard(&mut self, script: Fingerprint) -> bool {
-        let Some(Behavior::Escaped(n_skips @ 1..)) = self.0.get_mut(&script) else { return true };
+        let Some(n_skips @ 1..) = self.0.get_mut(&script) else { return true };
         *n_skips -= 1;
         false
-    }
-
-    /// Keeps the escapes if it can, because they cost more to learn again.
-    fn make_room(&mut self) {
-        if self.0.len() >= MAX_SCRIPTS {
-            self.0.retain(|_, behavior| *behavior != Behavior::Stayed);
-            if self.0.len() > MAX_SCRIPTS / 2 {
-                self.0.clear();
-            }
-        }
     }
 }
 
@@ -142,18 +103,13 @@ mod tests {
         history.record_escape(Fingerprint(1));
         assert!((0..SKIPPED_TRIES).all(|_| !history.tries_shard(Fingerprint(1))));
         assert!(history.tries_shard(Fingerprint(1)));
-        history.record_stay(Fingerprint(1));
-        assert_eq!(history.behavior(Fingerprint(1)), Some(Behavior::Escaped(0)));
+        assert!(history.has_escaped(Fingerprint(1)));
     }
 
     #[test]
-    fn the_history_is_bounded_and_prefers_escapes() {
+    fn the_history_is_bounded() {
         let mut history = ScriptHistory::default();
-        let many = || (1..).map(Fingerprint).take(2 * MAX_SCRIPTS);
-        history.record_escape(Fingerprint(0));
-        many().for_each(|script| history.record_stay(script));
-        assert!(history.0.len() <= MAX_SCRIPTS && history.behavior(Fingerprint(0)).is_some());
-        many().for_each(|script| history.record_escape(script));
+        (0..).map(Fingerprint).take(2 * MAX_SCRIPTS).for_each(|it| history.record_escape(it));
         assert!(history.0.len() <= MAX_SCRIPTS);
     }
 }

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
 use crate::commands::queued_answers::QueuedAnswers;
-use crate::commands::script_history::Trials;
 use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
 use crate::routing::wait_reason::WaitReason;
@@ -56,6 +55,7 @@ pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
 pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
+pub(crate) use ordering::{Conditions, Decision, Order, Run, Start, decide};
 pub(crate) use pipeline::Pipeline;
 use relocation::Departure;
 pub(crate) use reply_mode::ReplyMode;
@@ -111,7 +111,6 @@ pub(crate) struct ClientState {
     pub(super) in_flight: InFlight,
     pub(super) retry: Retry,
     pub(super) routing: Routing,
-    pub(super) trials: Trials,
     /// The router's own replies for the transactions in the pipeline, by sequence number.
     pub(super) answers: BTreeMap<u64, QueuedAnswers>,
     /// Set from the first attempt of a blocking command until its reply.
@@ -154,7 +153,6 @@ impl Client {
             in_flight: InFlight::default(),
             retry: Retry::default(),
             routing: Routing::new(thread.routing_generation(), thread.key_hash.get()),
-            trials: Trials::default(),
             answers: BTreeMap::new(),
             waiter: None,
             memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
@@ -210,10 +208,8 @@ impl Client {
         }
         let has_room = was_full && !state.buffers().is_at_limit();
         let has_output = !state.connection.output.is_empty();
-        let may_send = state.retry.is_stalled()
-            && (state.in_flight.count() == 0 || state.pipeline.starts_with_held_message());
         // After a dropped reply there is no flush, which would notice that the client is finished.
-        if may_send || has_room || (!has_output && state.pipeline.is_empty()) {
+        if state.may_retry() || has_room || (!has_output && state.pipeline.is_empty()) {
             self.wake();
         }
         has_output && !self.is_flush_queued.replace(true)

@@ -24,7 +24,7 @@ use crate::commands::request::ClientRequest;
 use crate::commands::route::{Route, route};
 use crate::commands::tracking::invalidation;
 use crate::data::client::{
-    Action, Client, ClientState, CommandAdmission, PipelineEntry, ReplyMode, Scope, Timing, Work,
+    Action, Client, ClientState, CommandAdmission, Order, PipelineEntry, Scope, Timing, Work,
     needs_admission,
 };
 use crate::data::thread::Thread;
@@ -61,10 +61,10 @@ impl ClientState {
         self.memory.start_round();
         loop {
             self.accept_input(ctx);
-            if !self.retry.is_deferring() {
+            if !self.retry.is_collecting() {
                 break;
             }
-            self.retry.stop_deferring();
+            self.retry.stop_collecting();
         }
         self.connection.awaits_exec = self.connection.awaits_exec && self.may_hold_back_output();
     }
@@ -251,7 +251,7 @@ impl ClientState {
         self.connection.awaits_exec = self.retry.is_collecting() || self.in_flight.count() > 0;
         if let Some(database) = selected {
             self.pipeline.select_after(sequence, database);
-            self.retry.stop_deferring();
+            self.retry.stop_collecting();
         }
     }
 
@@ -330,7 +330,7 @@ impl ClientState {
     fn script_resolver(&mut self, position: usize) -> ScriptResolver<'_> {
         let hash = self.key_hash();
         let answers = self.answers.get_mut(&self.pipeline.sequence_of(position));
-        ScriptResolver::new(&self.thread, self.session.rights(), hash, &mut self.trials, answers)
+        ScriptResolver::new(&self.thread, self.session.rights(), hash, answers)
     }
 
     /// The hash function for the keys of the next command.
@@ -395,11 +395,7 @@ impl ClientState {
         let timing = Timing { command, read_at_micros, execution_micros: 0 };
         self.pipeline.push(self.session.protocol(), context, len, work, timing);
         self.activity.record_command(command);
-        if self.thread.config.options.pipeline_order == PipelineOrder::Strict
-            || self.reply_mode != ReplyMode::On
-        {
-            self.apply_modes();
-        }
+        self.apply_modes();
         if self.retry.is_collecting() {
             self.collect(self.pipeline.len() - 1, ctx);
         } else if let SendResult::Stalled | SendResult::Advanced =
@@ -417,20 +413,21 @@ impl ClientState {
         // Confirmations are messages, not replies.
         entry.drops_reply = self.reply_mode.drops_next()
             && !matches!(entry.work.pending_action(), Some(Action::Subscription(..)));
-        // Imports, restores and the router's own commands need no order between keys.
-        entry.is_strict = self.thread.config.options.pipeline_order == PipelineOrder::Strict
-            && !is_internal
-            && !matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
-            && !self.thread.is_restoring.get()
-            && !planted::is(Bug::StrictPipelineFansOut);
-        if !entry.is_strict {
-            return;
+        let is_bulk = is_internal
+            || matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
+            || self.thread.is_restoring.get();
+        entry.order = match self.thread.config.options.pipeline_order {
+            _ if is_bulk => Order::Bulk,
+            PipelineOrder::Strict if !planted::is(Bug::StrictPipelineFansOut) => Order::Strict,
+            PipelineOrder::Strict | PipelineOrder::PerKey => Order::PerKey,
+        };
+        if entry.order == Order::Strict {
+            entry.if_lost = entry.halt_if_lost();
+            // During a halt, the client has not been sent the reply to the lost command.
+            let is_unanswered = entry.drops_reply || self.connection.halt.is_some();
+            self.connection.has_pipelined |= is_pipelined || is_unanswered;
         }
-        entry.if_lost = entry.halt_if_lost();
-        // During a halt, the client has not been sent the reply to the lost command.
-        let is_unanswered = entry.drops_reply || self.connection.halt.is_some();
-        self.connection.has_pipelined |= is_pipelined || is_unanswered;
-        if is_pipelined {
+        if is_pipelined && entry.is_ordered() {
             self.retry.start_collecting();
         }
     }
@@ -460,7 +457,6 @@ fn planner(thread: &Thread, hash: KeyHash) -> Planner {
     Planner {
         hash,
         split_multi_key: thread.config.options.split_multi_key,
-        pipeline_order: thread.config.options.pipeline_order,
         is_restoring: thread.is_restoring.get(),
     }
 }

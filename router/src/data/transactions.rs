@@ -25,7 +25,7 @@ use transactions::Priority;
 use transactions::forwarding::{Executed, Ledger};
 
 use crate::commands::marked_read::KnownMarks;
-use crate::commands::script_history::{Behavior, Fingerprint};
+use crate::commands::script_history::Fingerprint;
 use crate::data::client::Client;
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
@@ -160,9 +160,8 @@ impl Transactions {
         let mut slots = request.keys().iter().map(|key| key.point().slot());
         let history = self.thread.script_history.borrow();
         slots.next().is_none_or(|first| slots.any(|slot| slot != first))
-            || Fingerprint::of(request.body().commands(), false).is_some_and(|script| {
-                matches!(history.behavior(script), Some(Behavior::Escaped(_)))
-            })
+            || Fingerprint::of(request.body().commands(), false)
+                .is_some_and(|script| history.has_escaped(script))
     }
 
     /// Drops a client's requests that are not running, without a completion. Returns their number.

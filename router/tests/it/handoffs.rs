@@ -190,7 +190,10 @@ fn the_router_follows_a_moved_shard_and_times_out_its_old_address() {
 
 #[test]
 fn a_single_key_command_does_not_overtake_a_refused_multi_key_command() {
-    let world = World::start_with(2, per_key);
+    let world = World::start_with(2, |config| {
+        per_key(config);
+        config.options.split_multi_key = true;
+    });
     let [half, rest] = halves(2);
     let (held, free) = (key_in(half), key_in(rest));
     let mover = world.shards.clone();

@@ -3,25 +3,11 @@
 use router::PipelineOrder;
 use testkit::until;
 
-use crate::proxy::Proxy;
-use crate::world::{World, key_in, part, per_key};
+use crate::world::{World, key_in, part};
 
 /// A key on each of three shards. The first shard also executes every PUBLISH.
 fn three_keys() -> [String; 3] {
     [0, 1, 2].map(|shard| key_in(part(shard, 3)))
-}
-
-#[test]
-fn later_writes_pass_messages_that_wait_for_an_earlier_write() {
-    let world = World::start_with(3, per_key);
-    let [near, slow, _] = three_keys().map(|key| format!("INCR {key}"));
-    let mut client = world.client();
-    world.shards[1].hold(true);
-    client.send_all([&slow, "PUBLISH c 1", "PUBLISH c 2", &near, "PUBLISH c 3", &near]);
-    until("only the later writes have run", || world.shards[0].executed() == [&*near, &*near]);
-    world.shards[1].hold(false);
-    client.expect(["1", "0", "0", "1", "0", "2"]);
-    assert_eq!(world.shards[0].executed()[2..], ["PUBLISH c 1", "PUBLISH c 2", "PUBLISH c 3"]);
 }
 
 #[test]
@@ -53,25 +39,10 @@ fn a_message_waits_for_a_write_that_follows_a_handoff() {
 }
 
 #[test]
-fn transactions_between_messages_share_their_commits() {
-    const ROUNDS: usize = 100;
-    let world = World::start_with(3, per_key);
-    let [_, one, other] = three_keys();
-    let mut client = world.client();
-    let write = format!("MSET {one} 1 {other} 1");
-    let messages = Vec::from_iter((0..ROUNDS).map(|number| format!("PUBLISH c {number}")));
-    client.send_all(messages.iter().flat_map(|message| [&write, message]));
-    client.expect(["OK", "0"].repeat(ROUNDS));
-    assert_eq!(world.shards[0].executed(), messages);
-    assert!(world.shards[1..].iter().flat_map(Proxy::executed).count() < ROUNDS);
-}
-
-#[test]
-fn commands_that_publish_or_return_values_or_are_strict_do_not_pass_a_message() {
+fn no_command_passes_a_message() {
     let [near, far, _] = three_keys();
     for (order, later) in [
-        (PipelineOrder::PerKey, format!("GETDEL {near}")),
-        (PipelineOrder::PerKey, format!("SET {near} 1 get")),
+        (PipelineOrder::PerKey, format!("INCR {near}")),
         (PipelineOrder::PerKey, format!("MULTI;INCR {near};PUBLISH c 2;EXEC")),
         (PipelineOrder::Strict, format!("INCR {near}")),
     ] {

@@ -128,10 +128,11 @@ fn a_script_that_its_shard_has_evicted_runs_once_and_in_order() {
     let call = format!("EVALSHA {sha} 1 n");
     let spanning = format!("EVALSHA {sha} 2 n other");
     let mut others = (1..).map(long_script);
-    for (request, replies) in [
-        (vec![&*call], vec!["2"]),
-        (vec!["MULTI", "GET n", &call, "EXEC"], vec!["OK", "QUEUED", "QUEUED", "[1 2]"]),
-        (vec![&*spanning], vec!["2"]),
+    for (request, replies, last) in [
+        (vec![&*call], vec!["2"], &*call),
+        (vec!["MULTI", "GET n", &call, "EXEC"], vec!["OK", "QUEUED", "QUEUED", "[1 2]"], &call),
+        // Another script would join it in a transaction.
+        (vec![&*spanning], vec!["2"], "INCR n"),
     ] {
         client.send_all(["SET n 0", &call]);
         client.expect(["OK", "1"]);
@@ -139,7 +140,7 @@ fn a_script_that_its_shard_has_evicted_runs_once_and_in_order() {
             client.call_with(&["EVAL", &text, "1", "other"]);
         }
         world.shards[0].state().refusals = 0;
-        client.send_all(request.into_iter().chain(["INCR n", &call]));
+        client.send_all(request.into_iter().chain(["INCR n", last]));
         client.expect(replies.into_iter().chain(["3", "4"]));
         assert!(world.shards[0].state().refusals > 0, "the script was still cached");
         assert_eq!(client.call(&call), "5");

@@ -6,7 +6,7 @@ use resp::commands::Id;
 use testkit::{Client, until};
 
 use crate::proxy::{Cut, Proxy};
-use crate::world::{World, key_in, keys_in, part, per_key};
+use crate::world::{World, key_in, part, per_key};
 
 /// Appends to its key, and to the undeclared key in its argument if it has one.
 const APPEND: &str =
@@ -86,27 +86,14 @@ fn a_pipeline_keeps_its_order_and_shares_commits() {
 
 #[test]
 fn keys_with_one_owner_need_no_transaction() {
-    let world = World::start_with(1, per_key);
+    let world = World::start(1);
     let mut client = world.client();
-    client.send_all(["MSET a 1 b 2", "MGET a b", "DEL a b", "MSETNX a 1 b 2"]);
-    client.expect(["OK", "[1 2]", "2", "1"]);
+    let replies =
+        ["MSET a 1 b 2", "MGET a b", "DEL a b", "MSETNX a 1 b 2"].map(|it| client.call(it));
+    assert_eq!(replies, ["OK", "[1 2]", "2", "1"]);
     assert_eq!(client.call(&format!("EVAL {APPEND} 1 a b")), "2");
     assert_eq!(count(&world, "RINGKV.ALONE"), 2);
     assert_eq!(count(&world, "RINGKV.TXN"), 0);
-}
-
-#[test]
-fn a_read_behind_a_refused_mget_does_not_return_an_older_value() {
-    let world = World::start_with(1, per_key);
-    let [held, free] = two_keys();
-    let shard = world.shards[0].clone();
-    world.shards[0].hook("MGET", move || shard.freeze(part(0, 2), true));
-    let mut client = world.client();
-    client.send_all([format!("MGET {held} {free}"), format!("GET {free}")]);
-    until("the GET has overtaken", || count(&world, "GET") > 0);
-    assert_eq!(world.client().call(&format!("SET {free} new")), "OK");
-    world.shards[0].freeze(part(0, 2), false);
-    client.expect(["[nil new]", "new"]);
 }
 
 #[test]
@@ -124,20 +111,14 @@ fn a_script_that_leaves_its_slot_is_remembered_except_within_a_hash_tag() {
 }
 
 #[test]
-fn a_pipelined_script_that_escapes_fails_only_if_a_later_command_has_used_its_key() {
+fn no_command_overtakes_a_script_that_leaves_its_slot() {
     let world = World::start_with(2, per_key);
     let [near, far] = two_keys();
-    let other = keys_in(part(1, 2)).nth(1).unwrap();
     let mut client = world.client();
-    for (later, reply) in [(&other, "1"), (&far, "-TRYAGAIN")] {
-        let script = format!("EVAL {APPEND}--{later} 1 {near}");
-        assert_eq!(client.call(&script), "0");
-        let set = format!("SET {later} later");
-        client.send_all([&format!("{script} {far}"), &set, &format!("GETDEL {near}")]);
-        let got = client.reply();
-        assert!(got.starts_with(reply), "{got}");
-        client.expect(["OK", if reply == "1" { "ss" } else { "s" }]);
-    }
+    let script = format!("EVAL {APPEND} 1 {near}");
+    assert_eq!(client.call(&script), "0");
+    client.send_all([format!("{script} {far}"), format!("SET {far} later"), format!("GET {near}")]);
+    client.expect(["1", "OK", "ss"]);
     assert_eq!(client.call(&format!("GET {far}")), "later");
 }
 

@@ -13,7 +13,7 @@ use resp::redis::{
     Catalog, FunctionReference, Sha, Transaction, WatchedKey, is_function_call, may_be_queued,
     parse_database, parse_sha, script_digest,
 };
-use ring::{KeyHash, Point};
+use ring::KeyHash;
 use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
 use store::RecordKey;
@@ -21,10 +21,6 @@ use store::RecordKey;
 use crate::call::{Call, INVALID, collect_keys};
 use crate::libraries::LibrarySource;
 use crate::limits::Limits;
-
-const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
-    pipeline has already used; it was not applied; send it again, list all its keys in KEYS, or \
-    use --pipeline-order strict (router.pipelineOrder)";
 
 /// What a client has sent. Its role must have been checked, the first EVALSHA of each script
 /// replaced with EVAL, and FCALL [bound](Catalog::bind).
@@ -88,7 +84,6 @@ pub struct Request {
     read_only_scripts: Vec<Sha>,
     /// The reply to an invalid request.
     pub(crate) error: Option<Cow<'static, str>>,
-    avoided_slots: Vec<Point>,
     catalog: Option<Arc<Catalog>>,
     /// The nanoseconds that its rehearsals have taken so far.
     execution_nanos: Nanos,
@@ -113,7 +108,6 @@ impl Request {
             body,
             read_only_scripts: Vec::new(),
             error: None,
-            avoided_slots: Vec::new(),
             catalog: None,
             execution_nanos: Nanos::default(),
             full_databases: Vec::new(),
@@ -155,14 +149,6 @@ impl Request {
         let mut digests = Vec::from_iter(read_only.map(script_digest));
         digests.sort_unstable();
         digests
-    }
-
-    /// Makes the request fail with TRYAGAIN, and without effect, if it uses a key in one of these
-    /// slots. They are named by their first points.
-    #[must_use]
-    pub fn avoiding(self, mut slots: Vec<Point>) -> Self {
-        slots.sort_unstable();
-        Self { avoided_slots: slots, ..self }
     }
 
     /// Takes the request's functions from a catalog, which is asked for only if it calls any.
@@ -235,9 +221,7 @@ impl Request {
 
     /// Whether its context and its body are all that another router needs in order to run it.
     pub fn is_self_contained(&self) -> bool {
-        self.avoided_slots.is_empty()
-            && !(self.context.is_tracked && self.has_script())
-            && !self.spans_databases()
+        !(self.context.is_tracked && self.has_script()) && !self.spans_databases()
     }
 
     /// See [`Transaction::spans_databases`].
@@ -302,13 +286,5 @@ impl Request {
     /// The watched keys, with the versions that WATCH has seen.
     pub(crate) fn watched(&self) -> impl Iterator<Item = (&RecordKey, i64)> {
         self.keys.iter().zip(self.body.watched().iter().map(|watched| watched.version))
-    }
-
-    /// See [`Self::avoiding`].
-    pub(crate) fn check_slot(&self, key: &RecordKey) -> Result<(), CommandError> {
-        match self.avoided_slots.binary_search(&key.point().slot().start()) {
-            Ok(_) => Err(CommandError::limit(OVERTAKEN)),
-            Err(_) => Ok(()),
-        }
     }
 }

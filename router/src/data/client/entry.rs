@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
+use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use router_protocol::{RequestContext, alone, digests, routing_key};
 use tokio::time::Instant;
 
 use super::halt::Halt;
+use super::ordering::Order;
 use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
@@ -38,12 +39,9 @@ pub(crate) struct PipelineEntry {
     pub(crate) timing: Timing,
     /// Whether CLIENT REPLY has turned off the reply.
     pub(crate) drops_reply: bool,
-    /// Whether it must take effect after all earlier commands, whatever their keys.
-    pub(crate) is_strict: bool,
+    pub(crate) order: Order,
     /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
     pub(crate) if_lost: Option<Halt>,
-    /// The high bits of the point of a command that has finished before an earlier one.
-    pub(super) ran_at: Option<u32>,
     /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
     pub(super) selects: Option<u8>,
     /// Boxed to keep entries cheap to move, since most commands never wait.
@@ -89,8 +87,6 @@ pub(crate) enum Scope {
     Slot,
     /// Any, but its shard refuses those outside its slot.
     Script(Fingerprint),
-    /// The same, for an unknown script. It runs alone, so that nothing overtakes it if it escapes.
-    Trial(Fingerprint),
 }
 
 /// What remains to be done for a command.
@@ -235,27 +231,10 @@ impl PipelineEntry {
         }
         self.wait = None;
         match &mut self.work {
-            Work::One { sent, scope, .. } => {
-                *sent = true;
-                // A transaction does not tell whether the script has stayed in its slot.
-                if let Scope::Trial(script) = *scope {
-                    *scope = Scope::Script(script);
-                }
-            }
+            Work::One { sent, .. } => *sent = true,
             Work::Spanning(spanning) => spanning.stage = Stage::InTransaction,
             _ => {}
         }
-    }
-
-    /// The point of a request for one shard that may publish. Since only running a script would
-    /// tell, this looks for the word in the request.
-    pub(super) fn publishing_point(&self) -> Option<Point> {
-        let Work::One { frame, point, scope, pinned, .. } = &self.work else { return None };
-        if *scope == Scope::Key {
-            return None;
-        }
-        let is_in_script = pinned.as_ref().is_some_and(|source| source.may_publish);
-        (is_in_script || mentions_publish(frame)).then_some(*point)
     }
 
     /// How long the command may wait to be sent, given the default timeout `wait`.

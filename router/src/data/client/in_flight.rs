@@ -1,27 +1,48 @@
 //! Pure. Tracks a client's requests in flight and the ordering constraints on its next command.
 //!
-//! A shard that refuses a multi-key command keeps refusing one key's range, but not those of
-//! the command's other keys. A later command of the same client on one of those keys would overtake
-//! the refused one, so it waits until nothing is in flight. Reads do not wait for each other: one
-//! that has overtaken a refused read is repeated, or it could return the older value of the two.
+//! A shard that refuses a part of a split command keeps refusing one key's range, but not those of
+//! the part's other keys. A later command of the same client on one of those keys would overtake
+//! the refused one, so it waits until nothing is in flight. Reads do not wait for each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use ring::{Point, RingRange};
+use ring::Point;
 
 /// With this many keys in flight, every later command waits.
 const MAX_KEYS: usize = 4_096;
+
+/// What is true of a command, or of all those in flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Traits {
+    /// The first point of the slot of a request for one shard. The shard keeps the order of the
+    /// requests for a slot, also when it refuses one.
+    pub(super) slot: Option<Point>,
+    /// Whether it uses only its declared keys, publishes nothing, and is not atomic across slots.
+    pub(super) is_plain: bool,
+    pub(super) is_message: bool,
+}
+
+impl Traits {
+    #[inline]
+    fn shared_with(self, other: Self) -> Self {
+        Self {
+            slot: self.slot.filter(|_| self.slot == other.slot),
+            is_plain: self.is_plain && other.is_plain,
+            is_message: self.is_message && other.is_message,
+        }
+    }
+}
 
 /// The commands, and parts of commands, that were sent and have no reply yet.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     count: usize,
+    /// `None` unless the requests were pipelined.
+    traits: Option<Traits>,
     /// The points of the keys of multi-key requests, and whether each may be written.
     keys: BTreeMap<Point, bool>,
-    /// The points of the keys of the multi-key or strict reads that are about to be sent again.
-    repeated_keys: BTreeSet<Point>,
-    /// The slot of the scripts in flight, or the whole ring if they have several.
-    script_slot: Option<RingRange>,
+    /// Whether the reply to a strict read was dropped, so that the reads behind it are repeated too.
+    pub(super) has_dropped_read: bool,
     on_read_connections: bool,
     /// Whether the client has ever sent a write over a read connection.
     has_mixed_writes: bool,
@@ -43,22 +64,22 @@ impl InFlight {
         }
     }
 
-    /// Records a script, until nothing is in flight.
-    pub(crate) fn add_script(&mut self, point: Point) {
-        let is_alone = self.script_slot.is_none_or(|slot| slot == point.slot());
-        self.script_slot = Some(if is_alone { point.slot() } else { RingRange::FULL });
+    /// Records a command that was just sent, and that later ones may follow.
+    #[inline]
+    pub(crate) fn add_traits(&mut self, traits: Traits) {
+        self.traits = Some(self.traits.map_or(traits, |earlier| earlier.shared_with(traits)));
     }
 
-    /// Whether a command on this point could overtake a script that leaves its slot.
-    pub(super) fn may_overtake_script(&self, point: Point) -> bool {
-        self.script_slot.is_some_and(|slot| slot != point.slot())
+    #[inline]
+    pub(super) fn traits(&self) -> Traits {
+        self.traits.unwrap_or_default()
     }
 
     pub(super) fn remove(&mut self) {
         self.count -= 1;
         if self.count == 0 {
             self.keys.clear();
-            self.script_slot = None;
+            self.traits = None;
             self.on_read_connections = false;
         }
     }
@@ -74,21 +95,9 @@ impl InFlight {
         !self.keys.is_empty()
     }
 
-    /// Records the keys of a read that will be sent again.
-    pub(super) fn add_repeated_keys(&mut self, points: impl Iterator<Item = Point>) {
-        self.repeated_keys.extend(points);
-    }
-
-    pub(super) fn has_repeated_keys(&self) -> bool {
-        !self.repeated_keys.is_empty()
-    }
-
-    pub(super) fn is_repeated(&self, point: Point) -> bool {
-        self.repeated_keys.contains(&point)
-    }
-
-    pub(crate) fn clear_repeated_keys(&mut self) {
-        self.repeated_keys.clear();
+    /// Prepares to send the waiting commands again. Nothing is in flight.
+    pub(crate) const fn start_over(&mut self) {
+        self.has_dropped_read = false;
     }
 
     /// Decides whether the next command uses the read connections, which spare reads the wait for

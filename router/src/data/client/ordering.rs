@@ -1,71 +1,143 @@
-//! Pure. Which commands of a pipeline run in a transaction, and which must wait for earlier ones.
+//! Pure. Decides when and how each command of a pipeline starts, so that they take effect in order.
+//!
+//! A command may follow those in flight only if their shards keep the order. Otherwise it waits,
+//! and then starts a *run*, which it shares with the later commands that would wait for it.
 
 use std::ops::RangeInclusive;
 
 use planted::Bug;
-use resp::Command;
-use resp::commands::{COMMANDS, Id, Kind, lookup};
-use ring::{Point, RingRange};
+use resp::commands::{COMMANDS, Id, Kind};
+use resp::redis::mentions_publish;
+use ring::Point;
 
 use super::entry::{PipelineEntry, Scope, Work};
 use super::halt::Halt;
-use super::in_flight::InFlight;
+use super::in_flight::{InFlight, Traits};
 use super::pipeline::Pipeline;
 use super::routing::Routing;
 use crate::commands::spanning::Stage;
 
 /// After this many refusals for a lock, a command queues for it as a transaction.
 const MAX_LOCK_REFUSALS: u32 = 3;
-/// A longer command for one shard never joins a transaction or passes a message, because both
-/// would copy it.
+/// A longer command for one shard never joins a transaction, which would copy it.
 const MAX_JOINING_BYTES: usize = 128 << 10;
-/// A longer series of plain commands ends a run, because it would fill a batch of its own.
+/// A longer series of commands that need no transaction ends a run.
 const MAX_PLAIN_COMMANDS: usize = 256;
 
-impl Pipeline {
-    /// Whether the last unfinished command before this one is a message for another slot.
-    pub(crate) fn follows_other_message(&self, position: usize) -> bool {
-        let entry = |position| self.find(self.sequence_of(position));
-        let mut earlier = (0..position).rev().filter_map(entry);
-        earlier.find(|it| !matches!(it.work, Work::Done(_))).is_some_and(|it| {
-            it.is_message() && it.slot() != entry(position).and_then(PipelineEntry::slot)
-        })
-    }
+/// Which earlier commands of its connection a command must follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// All of them.
+    Strict,
+    /// The same, except that [plain](Traits::is_plain) commands on different keys need no order.
+    PerKey,
+    /// Like `PerKey`, for imports, restores and the router's own commands. They form no runs
+    /// unless they need a transaction.
+    Bulk,
+}
 
-    /// The positions of the run that starts at `first`. Messages among them stay out of its
-    /// transactions. `is_held` tells whether this thread's transactions hold a key.
-    pub(crate) fn run_from(
-        &self,
-        first: usize,
-        routing: &Routing,
-        is_held: impl Fn(Point) -> bool,
-    ) -> RangeInclusive<usize> {
-        let mut last = first;
-        let mut n_plain = 0;
-        let mut has_message = false;
-        let first_slot = self.find(self.sequence_of(first)).and_then(PipelineEntry::slot);
-        for (position, entry) in self.behind(first) {
-            if matches!(entry.work, Work::Done(_)) {
-                continue;
-            }
-            let leaves_slot = || last > first || first_slot.is_none() || entry.slot() != first_slot;
-            if entry.is_passable_message() {
-                has_message = true;
-            } else if has_message && !entry.may_pass_message() {
-                break;
-            } else if entry.needs_transaction(routing, &is_held)
-                || entry.is_strict && leaves_slot() && entry.may_join_transaction(routing)
-            {
-                last = position;
-                n_plain = 0;
-            } else if n_plain < MAX_PLAIN_COMMANDS && entry.may_join_transaction(routing) {
-                n_plain += 1;
-            } else {
-                break;
-            }
-        }
-        first..=last
+/// The positions of the commands that start together.
+pub(crate) type Run = RangeInclusive<usize>;
+
+/// What to do with a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// It has nothing to send, so go on with the next one.
+    Skip,
+    /// It and all later commands wait for the requests in flight.
+    Wait,
+    /// Take the next step of a blocking command.
+    Block,
+    /// Reserve memory for its reply of this many bytes, which was dropped. Then decide again.
+    Reserve(usize),
+    /// Start it, unless it has to fail.
+    Start(Start),
+}
+
+/// How a command starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// As requests to the owners of its keys. Later commands may follow.
+    Pipelined,
+    /// The same, but later commands wait for its reply.
+    Exclusive,
+    Task,
+    /// In the transaction service, as the first of a run.
+    Transaction(Run),
+}
+
+/// What a decision depends on, besides the client's own commands.
+pub(crate) struct Conditions<'a, F> {
+    pub(crate) routing: &'a Routing,
+    /// Tells whether this thread's transactions hold a key.
+    pub(crate) is_held: F,
+}
+
+/// Decides on the command at this position. All earlier ones have been sent.
+#[inline]
+pub(crate) fn decide(
+    pipeline: &Pipeline,
+    position: usize,
+    in_flight: &InFlight,
+    conditions: &Conditions<impl Fn(Point) -> bool>,
+) -> Decision {
+    let Some(entry) = pipeline.get(position) else { return Decision::Skip };
+    if !entry.has_unsent_parts() {
+        return if entry.is_exclusive() { Decision::Wait } else { Decision::Skip };
     }
+    if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
+        return Decision::Reserve(n_bytes);
+    }
+    let needs_transaction = entry.needs_transaction(conditions.routing, &conditions.is_held);
+    if in_flight.count() > 0 {
+        let may_follow = !needs_transaction && !entry.is_exclusive() && entry.may_follow(in_flight);
+        return if may_follow { Decision::Start(Start::Pipelined) } else { Decision::Wait };
+    }
+    // A command that has waited may have come back from a transaction, so it goes to its shard.
+    let may_start_run = position + 1 < pipeline.len()
+        && entry.wait.is_none()
+        && entry.is_ordered()
+        && entry.may_join_transaction(conditions.routing);
+    if needs_transaction || may_start_run {
+        let run = run_from(pipeline, position, conditions);
+        if needs_transaction || *run.end() > position {
+            return Decision::Start(Start::Transaction(run));
+        }
+    }
+    Decision::Start(match entry.work {
+        Work::Blocking(_) => return Decision::Block,
+        Work::Task(_) => Start::Task,
+        _ if entry.is_exclusive() => Start::Exclusive,
+        _ => Start::Pipelined,
+    })
+}
+
+/// Finds the run that starts at `first`. It ends with the last command that needs a transaction, or
+/// that could not follow the others to their shard.
+fn run_from(
+    pipeline: &Pipeline,
+    first: usize,
+    Conditions { routing, is_held }: &Conditions<impl Fn(Point) -> bool>,
+) -> Run {
+    let (mut last, mut n_plain) = (first, 0);
+    let mut common_slot = pipeline.get(first).and_then(PipelineEntry::slot);
+    for (position, entry) in pipeline.behind(first) {
+        if matches!(entry.work, Work::Done(_)) {
+            continue;
+        }
+        common_slot = common_slot.filter(|slot| last == first && entry.slot() == Some(*slot));
+        let may_join = entry.may_join_transaction(routing);
+        if may_join && common_slot.is_none() && entry.is_ordered()
+            || entry.needs_transaction(routing, is_held)
+        {
+            (last, n_plain) = (position, 0);
+        } else if may_join && n_plain < MAX_PLAIN_COMMANDS {
+            n_plain += 1;
+        } else {
+            break;
+        }
+    }
+    first..=last
 }
 
 impl PipelineEntry {
@@ -74,33 +146,48 @@ impl PipelineEntry {
         matches!(self.timing.command, Some(Id::Publish | Id::SPublish))
     }
 
-    /// Whether this is a message that later commands may pass while it waits for earlier ones.
-    pub(crate) const fn is_passable_message(&self) -> bool {
-        self.is_message() && !self.is_strict
+    /// What decides whether later commands may follow this one, once it is in flight.
+    #[inline]
+    pub(crate) fn traits(&self) -> Traits {
+        Traits { slot: self.slot(), is_plain: self.is_plain(), is_message: self.is_message() }
     }
 
-    /// Whether this is such a message, and nothing but the order has kept it from being sent.
-    pub(crate) fn is_held_message(&self) -> bool {
-        self.is_passable_message() && self.has_unsent_parts() && self.wait.is_none()
+    /// See [`Traits::is_plain`].
+    #[inline]
+    fn is_plain(&self) -> bool {
+        match &self.work {
+            Work::One { scope: Scope::Key, .. } => true,
+            Work::One { scope: Scope::Slot, frame, .. } => !mentions_publish(frame),
+            Work::Gather(gather) => !gather.is_atomic(),
+            _ => false,
+        }
     }
 
-    /// Whether the command may be sent before an earlier message. It must not publish, and its
-    /// reply must be short. Long replies could fill the memory while they wait for that of the
-    /// message, which may arrive behind them on the same connection.
-    #[cold]
-    pub(crate) fn may_pass_message(&self) -> bool {
-        self.len <= MAX_JOINING_BYTES
-            && self.request().is_some_and(|request| request.commands().iter().all(has_short_reply))
+    /// Whether the command joins a run rather than wait for commands in other slots.
+    #[inline]
+    pub(crate) fn is_ordered(&self) -> bool {
+        match self.order {
+            Order::Strict => true,
+            Order::PerKey => !self.is_plain(),
+            Order::Bulk => false,
+        }
+    }
+
+    /// Whether the command keeps its order if it is sent while these requests are in flight.
+    #[inline]
+    fn may_follow(&self, in_flight: &InFlight) -> bool {
+        let (own, earlier) = (self.traits(), in_flight.traits());
+        if self.order != Order::Strict && own.is_plain && earlier.is_plain {
+            return !self.has_conflict(in_flight);
+        }
+        // A shard sends a message without waiting for earlier writes to be committed.
+        own.slot.is_some() && own.slot == earlier.slot && (earlier.is_message || !own.is_message)
     }
 
     /// Whether the command spans slots, is a cached script, or should queue for its key: because
     /// this thread's transactions hold that key, or because the command keeps meeting locks.
     #[inline]
-    pub(crate) fn needs_transaction(
-        &self,
-        routing: &Routing,
-        is_held: impl Fn(Point) -> bool,
-    ) -> bool {
+    fn needs_transaction(&self, routing: &Routing, is_held: impl Fn(Point) -> bool) -> bool {
         let should_join = match (&self.work, &self.wait) {
             (Work::Spanning(_), _) => return true,
             (_, Some(wait)) if wait.lock_refusals >= MAX_LOCK_REFUSALS => true,
@@ -111,7 +198,7 @@ impl PipelineEntry {
     }
 
     /// Whether a transaction can run this plain command just as its shard would.
-    pub(crate) fn may_join_transaction(&self, routing: &Routing) -> bool {
+    fn may_join_transaction(&self, routing: &Routing) -> bool {
         let Some(spec) = self.timing.command.and_then(|id| COMMANDS.get(id as usize)) else {
             return false;
         };
@@ -133,24 +220,19 @@ impl PipelineEntry {
         }
     }
 
-    /// Whether the command must wait for earlier multi-key requests.
-    pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
+    /// Whether a plain command must wait for the parts of split commands that are in flight.
+    #[inline]
+    fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
-            Work::Done(_) | Work::Walk(_) | Work::Task(_) | Work::Lookup { .. } => false,
-            Work::Blocking(_) | Work::Spanning(_) => false,
             Work::One { point, writes, scope: Scope::Key, .. } => {
                 in_flight.conflicts(*point, *writes)
             }
-            Work::One { .. } => in_flight.has_keys(),
             Work::Gather(gather) => {
-                // The pipeline records only one slot for each command that overtakes a script.
-                let conflicts = |key: &u32| {
-                    let point = gather.point(*key);
-                    in_flight.conflicts(point, gather.writes())
-                        || in_flight.may_overtake_script(point)
-                };
+                let conflicts =
+                    |key: &u32| in_flight.conflicts(gather.point(*key), gather.writes());
                 gather.unsent().iter().any(conflicts)
             }
+            _ => in_flight.has_keys(),
         }
     }
 
@@ -158,7 +240,7 @@ impl PipelineEntry {
     pub(crate) fn is_exclusive(&self) -> bool {
         match &self.work {
             _ if self.selects.is_some() => true,
-            Work::One { scope: Scope::Trial(_), .. } | Work::Spanning(_) => true,
+            Work::Spanning(_) => true,
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Task(_) | Work::Lookup { .. } | Work::Blocking(_) => true,
@@ -178,10 +260,10 @@ impl PipelineEntry {
         }
     }
 
-    /// The slot of a request for one shard. The shard keeps the order of the requests for a slot,
-    /// also when it refuses one.
-    pub(crate) fn slot(&self) -> Option<RingRange> {
-        if let Work::One { point, .. } = self.work { Some(point.slot()) } else { None }
+    /// See [`Traits::slot`].
+    #[inline]
+    fn slot(&self) -> Option<Point> {
+        if let Work::One { point, .. } = self.work { Some(point.slot().start()) } else { None }
     }
 
     /// Whether this is a script whose client caches the result. Only a transaction tells the router
@@ -190,7 +272,7 @@ impl PipelineEntry {
     pub(crate) fn is_cached_script(&self) -> bool {
         self.context.is_tracked
             && match &self.work {
-                Work::One { scope: Scope::Script(_) | Scope::Trial(_), .. } => true,
+                Work::One { scope: Scope::Script(_), .. } => true,
                 Work::Spanning(spanning) => spanning.script.is_some(),
                 _ => false,
             }
@@ -206,6 +288,5 @@ impl PipelineEntry {
     }
 }
 
-fn has_short_reply(command: &Command) -> bool {
-    lookup(command.name()).is_some_and(|spec| spec.has_short_reply(command))
-}
+#[cfg(test)]
+mod tests;

@@ -9,7 +9,7 @@ use resp::{PIECE_BYTES, Rope};
 use super::entry::{Scope, Work};
 use super::halt::Halt;
 use super::memory::replies::SHORT_REPLY_BYTES;
-use super::{ClientState, RequestOutcome};
+use super::{ClientState, Order, RequestOutcome};
 use crate::commands::blocking::Path;
 use crate::commands::spanning::Stage;
 use crate::error_replies::may_have_crashed;
@@ -33,19 +33,11 @@ impl ClientState {
         }
         match outcome {
             RequestOutcome::Reply(reply)
-                if self.in_flight.has_repeated_keys()
-                    && self
-                        .pipeline
-                        .entry(position)
-                        .is_some_and(|it| it.is_strict && !it.writes()) =>
+                if self.in_flight.has_dropped_read
+                    && self.pipeline.entry(position).is_some_and(|it| !it.writes()) =>
             {
                 // It has overtaken a dropped read. Only reads are in flight behind one.
                 self.drop_reply(position, part, reply.n_bytes());
-            }
-            RequestOutcome::Reply(_)
-                if self.in_flight.has_repeated_keys() && self.has_overtaken_read(position) =>
-            {
-                self.requeue(position, part, WaitReason::Frozen);
             }
             RequestOutcome::Reply(reply) => self.apply_reply(position, part, reply),
             RequestOutcome::TooLarge(error) => self.take_back(position, Some(error)),
@@ -158,12 +150,6 @@ impl ClientState {
         }
         let history = &self.thread.script_history;
         match (&entry.work, &reply) {
-            // A script that has failed may not have reached its other keys.
-            (Work::One { scope: Scope::Trial(script), .. }, Some(reply))
-                if !reply.start().starts_with(b"-") =>
-            {
-                history.borrow_mut().record_stay(*script);
-            }
             (Work::Spanning(spanning), None) if let Some(script) = spanning.script => {
                 let has_escaped = !entry.add_libraries(self.thread.now());
                 if has_escaped {
@@ -197,9 +183,8 @@ impl ClientState {
             return self.requeue(position, part, WaitReason::Memory);
         }
         entry.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
-        if let (true, Work::One { point, .. }) = (entry.is_strict, &entry.work) {
-            self.in_flight.add_repeated_keys([*point].into_iter());
-        }
+        self.in_flight.has_dropped_read |=
+            entry.order == Order::Strict && matches!(entry.work, Work::One { .. });
         self.requeue(position, part, WaitReason::Memory);
     }
 
@@ -209,12 +194,6 @@ impl ClientState {
             return blocking.on_failure(reason);
         }
         let now = self.thread.now();
-        if let Work::Gather(gather) = &entry.work
-            && gather.is_atomic()
-            && !gather.writes()
-        {
-            self.in_flight.add_repeated_keys(gather.points());
-        }
         if let Some(reply) = entry.requeue(part, &mut self.session) {
             return self.complete(position, reply);
         }
@@ -231,25 +210,12 @@ impl ClientState {
         }
     }
 
-    /// Whether this read shares a key with an earlier one that is sent again. Repeating it is safe,
-    /// because the client's later writes to its keys are still waiting.
-    #[cold]
-    fn has_overtaken_read(&mut self, position: usize) -> bool {
-        let is_repeated = |point| self.in_flight.is_repeated(point);
-        match self.pipeline.entry(position).filter(|entry| !entry.writes()).map(|entry| &entry.work)
-        {
-            Some(Work::One { point, scope: Scope::Key, .. }) => is_repeated(*point),
-            Some(Work::Gather(gather)) => gather.is_atomic() && gather.points().any(is_repeated),
-            _ => false,
-        }
-    }
-
     /// Prepares to rerun a script that has left its slot.
     #[cold]
     fn widen(&mut self, position: usize) {
         let Some(entry) = self.pipeline.entry(position) else { return };
         let script = match entry.work {
-            Work::One { scope: Scope::Script(script) | Scope::Trial(script), .. } => Some(script),
+            Work::One { scope: Scope::Script(script), .. } => Some(script),
             _ => None,
         };
         if let Some(script) = script {

@@ -6,17 +6,16 @@ use std::ops::Range;
 use invariant::invariant;
 use planted::Bug;
 use resp::{Protocol, Rope};
-use ring::{KeyHash, Point};
+use ring::KeyHash;
 use router_protocol::RequestContext;
 
 use super::entry::{PipelineEntry, Timing, Work};
+use super::ordering::Order;
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
 
 /// The memory that a command takes in this queue and in that of its shard, besides its frame.
 pub(super) const ENTRY_BYTES: usize = 256;
-/// The low bits of a point that [`PipelineEntry::ran_at`] omits.
-const OMITTED_BITS: u32 = u128::BITS - u32::BITS;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
 /// never changes; its *position* is its index from the front of the queue.
@@ -109,6 +108,11 @@ impl Pipeline {
         self.entries.get_mut(position)
     }
 
+    #[inline]
+    pub(super) fn get(&self, position: usize) -> Option<&PipelineEntry> {
+        self.entries.get(position)
+    }
+
     /// The command with this sequence number, unless it has left the queue. It can leave before
     /// its replies arrive, if its client is disconnected or if it is a blocking command.
     pub(crate) fn find(&self, sequence: u64) -> Option<&PipelineEntry> {
@@ -127,40 +131,6 @@ impl Pipeline {
         } else {
             None
         }
-    }
-
-    /// Whether the command at this position may publish, and must first wait for the requests in
-    /// flight. It need not wait behind a publishing command for the same slot of the ring, which
-    /// the shard executes first. The exception is a plain PUBLISH behind a script or transaction:
-    /// the shard sends its message at once, without waiting for their writes to be committed.
-    pub(crate) fn delays_publishing(&self, position: usize) -> bool {
-        let Some(entry) = self.entries.get(position) else { return false };
-        let Some(point) = entry.publishing_point() else { return false };
-        let mut earlier = self.entries.range(..position);
-        earlier.rfind(|it| !matches!(it.work, Work::Done(_))).is_some_and(|previous| {
-            entry.is_message() && !previous.is_message()
-                || previous.publishing_point().is_none_or(|other| other.slot() != point.slot())
-        })
-    }
-
-    pub(super) fn starts_with_held_message(&self) -> bool {
-        self.entries.front().is_some_and(PipelineEntry::is_held_message)
-    }
-
-    /// Whether the command at this position has the same slot as the unfinished one before it.
-    pub(crate) fn continues_slot(&self, position: usize) -> bool {
-        let entries = self.entries.iter().take(position + 1).rev();
-        let unfinished = entries.filter(|entry| !matches!(entry.work, Work::Done(_)));
-        let mut slots = unfinished.map(PipelineEntry::slot);
-        slots.next().flatten().is_some_and(|slot| slots.next() == Some(Some(slot)))
-    }
-
-    /// The commands that have finished before an earlier one: the position of each, and the first
-    /// point of its slot of the ring.
-    pub(crate) fn overtakers(&self) -> Vec<(usize, Point)> {
-        let start = |high_bits: u32| Point(u128::from(high_bits) << OMITTED_BITS).slot().start();
-        let entries = self.entries.iter().enumerate();
-        entries.filter_map(|(position, entry)| Some((position, start(entry.ran_at?)))).collect()
     }
 
     /// Keeps messages from overtaking the reply at this position.
@@ -238,9 +208,8 @@ impl Pipeline {
             work,
             timing,
             drops_reply: false,
-            is_strict: false,
+            order: Order::Bulk,
             if_lost: None,
-            ran_at: None,
             selects: None,
             wait: None,
         });
@@ -258,9 +227,6 @@ impl Pipeline {
             self.reply_bytes += reply.n_bytes();
             if let Some(entry) = self.entries.get_mut(position) {
                 self.reply_bytes -= std::mem::take(&mut entry.partial_bytes);
-                if let Work::One { point, .. } = entry.work {
-                    entry.ran_at = Some((point.0 >> OMITTED_BITS) as u32);
-                }
                 entry.work = Work::Done(reply);
             }
             return;
@@ -307,29 +273,10 @@ fn report_missing_entry(position: usize, len: usize) {
 
 #[cfg(test)]
 mod tests {
-    use resp::commands::Id;
+    use ring::Point;
 
     use super::super::entry::Scope;
     use super::*;
-
-    /// Whether the second of two commands that may publish in one slot waits for the first.
-    fn waits(commands: [Id; 2]) -> bool {
-        let mut pipeline = Pipeline::default();
-        for id in commands {
-            let (frame, point) = ("publish".into(), Point(1));
-            let work = Work::One {
-                frame,
-                point,
-                writes: true,
-                scope: Scope::Slot,
-                sent: true,
-                pinned: None,
-            };
-            let timing = Timing { command: Some(id), ..Timing::default() };
-            pipeline.push(Protocol::Resp2, RequestContext::anonymous(0), 0, work, timing);
-        }
-        pipeline.delays_publishing(1)
-    }
 
     /// A pipeline of two reads that are in flight.
     fn two_reads() -> Pipeline {
@@ -381,12 +328,5 @@ mod tests {
     fn a_missing_command_violates_an_invariant() {
         invariant::enable();
         two_reads().entry(2);
-    }
-
-    #[test]
-    fn a_plain_publish_waits_for_a_script_or_transaction_in_its_slot() {
-        assert!(waits([Id::Eval, Id::SPublish]) && waits([Id::Exec, Id::Publish]));
-        assert!(!waits([Id::SPublish, Id::SPublish]) && !waits([Id::Publish, Id::Eval]));
-        assert!(!waits([Id::Eval, Id::Eval]));
     }
 }

@@ -14,7 +14,6 @@ use super::in_flight::InFlight;
 use super::pipeline::Pipeline;
 use super::reply_mode::ReplyMode;
 use super::{Client, ClientState};
-use crate::commands::script_history::Trials;
 use crate::data::thread::Thread;
 use crate::user_clients::UserPermit;
 
@@ -27,7 +26,6 @@ pub(crate) struct MovingClient {
     user_permit: Option<UserPermit>,
     discovery: Discovery,
     in_flight: InFlight,
-    trials: Trials,
     reply_mode: ReplyMode,
     activity: Activity,
     /// Replaces the time in `activity`, because each worker has its own clock.
@@ -105,7 +103,6 @@ impl ClientState {
             user_permit: self.user_permit.take(),
             discovery: replace(&mut self.discovery, Discovery::new(None)),
             in_flight: take(&mut self.in_flight),
-            trials: take(&mut self.trials),
             reply_mode: self.reply_mode,
             idle_time: self.activity.idle_time(now),
             activity: replace(&mut self.activity, Activity::new(now)),
@@ -130,7 +127,6 @@ impl MovingClient {
             state.user_permit = self.user_permit;
             state.discovery = self.discovery;
             state.in_flight = self.in_flight;
-            state.trials = self.trials;
             state.reply_mode = self.reply_mode;
             state.activity = self.activity;
             state.pipeline = Pipeline::starting_at(self.next_sequence);

@@ -13,21 +13,11 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// table may be stale, and only the shard knows.
 const MAX_RETRIES_TRUSTING_TABLE: u32 = 4;
 
-/// What happens to new commands. Any mode but `Sending` ends with the input that has arrived.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Mode {
-    #[default]
-    Sending,
-    /// A message waits for earlier commands. Only those that may pass it are sent.
-    HoldingMessage,
-    Collecting,
-}
-
 /// A stalled client accepts no new command until it has sent all of its waiting ones.
 #[derive(Default)]
 pub(crate) struct Retry {
     is_stalled: bool,
-    mode: Mode,
+    is_collecting: bool,
     /// When a stalled client retries. `None` means as soon as nothing is in flight.
     retry_at: Option<Instant>,
     /// Retries since the table changed or a waiting command got its reply.
@@ -53,31 +43,18 @@ impl Retry {
         self.is_stalled = true;
     }
 
-    /// Whether new commands are queued without being sent, to find more for the same transaction.
+    /// Whether new commands are queued without being sent, to find more for the same run.
     pub(crate) fn is_collecting(&self) -> bool {
-        self.mode == Mode::Collecting
+        self.is_collecting
     }
 
     pub(crate) fn start_collecting(&mut self) {
-        self.mode = Mode::Collecting;
+        self.is_collecting = true;
     }
 
-    pub(crate) fn holds_message(&self) -> bool {
-        self.mode == Mode::HoldingMessage
-    }
-
-    pub(crate) fn hold_message(&mut self) {
-        self.mode = Mode::HoldingMessage;
-    }
-
-    /// Whether commands were collected or held.
-    pub(crate) fn is_deferring(&self) -> bool {
-        self.mode != Mode::Sending
-    }
-
-    /// Stalls, so that the collected or held commands are sent before any new one.
-    pub(crate) fn stop_deferring(&mut self) {
-        self.mode = Mode::Sending;
+    /// Stalls, so that the collected commands are sent before any new one.
+    pub(crate) fn stop_collecting(&mut self) {
+        self.is_collecting = false;
         self.stall();
     }
 

@@ -54,9 +54,6 @@ impl ClientState {
         request: &Request,
         ctx: &DispatchContext,
     ) -> bool {
-        if !self.pipeline.overtakers().is_empty() {
-            return false;
-        }
         if self.read_with_marks(position, ctx) {
             return true;
         }

@@ -1,7 +1,6 @@
-//! Shell. Decides when each command in a client's pipeline may start, so that the commands take
-//! effect in order, and retries or fails those that cannot be sent.
+//! Shell. Starts the commands of a client's pipeline as [`decide`] says, and retries or fails those
+//! that cannot be sent.
 
-use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -14,13 +13,12 @@ use super::refusal::refusal;
 use super::send::{SendResult, Sender, complete_later};
 use super::spanning::request_of;
 use crate::commands::blocking::Step;
-use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
+use crate::data::client::{
+    Action, ClientState, Conditions, Decision, PipelineEntry, Run, Start, Waiter, Work, decide,
+};
 use crate::data::worker::Worker;
 use crate::memory::RETRY_DELAY;
 use crate::routing::wait_reason::WaitReason;
-
-/// The positions of the commands that are submitted to the transaction service together.
-type Run = RangeInclusive<usize>;
 
 impl ClientState {
     /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
@@ -29,7 +27,6 @@ impl ClientState {
         let routing_changed = self.routing.is_behind(generation);
         if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
             self.retry.stall();
-            self.release_messages(ctx);
             return false;
         }
         if routing_changed {
@@ -49,7 +46,7 @@ impl ClientState {
         if !is_due && !routing_changed {
             return false;
         }
-        self.in_flight.clear_repeated_keys();
+        self.in_flight.start_over();
         let mut position = 0;
         while position < self.pipeline.len() {
             match self.try_send(position, ctx) {
@@ -64,91 +61,48 @@ impl ClientState {
         true
     }
 
-    /// Sends the messages at the front, which need not wait for the commands that have passed them.
-    /// No other message is in flight then, so a change of routing cannot reorder them.
-    fn release_messages(&mut self, ctx: &DispatchContext) {
-        let mut position = 0;
-        while let Some(entry) = self.pipeline.find(self.pipeline.sequence_of(position))
-            && (matches!(entry.work, Work::Done(_)) || entry.is_held_message())
-            && !self.pipeline.delays_publishing(position)
-            && let SendResult::Sent = self.try_send(position, ctx)
-        {
-            position += 1;
-        }
-    }
-
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
     /// command instead if it has waited too long, or if the cluster is being restored.
     pub(super) fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
+        loop {
+            let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+            widen_if_scattered(entry, ctx.worker);
+            let conditions = Conditions {
+                routing: &self.routing,
+                is_held: |point| ctx.worker.transactions.is_queued(point),
+            };
+            let result = match decide(&self.pipeline, position, &self.in_flight, &conditions) {
+                Decision::Skip => Some(SendResult::Sent),
+                Decision::Wait => Some(SendResult::Stalled),
+                Decision::Block => Some(self.step_blocking(position, ctx)),
+                Decision::Reserve(n_bytes) => self.reserve_reply(position, n_bytes, ctx),
+                Decision::Start(start) => Some(self.start(position, start, ctx)),
+            };
+            if let Some(result) = result {
+                return result;
+            }
+        }
+    }
+
+    #[inline]
+    fn start(&mut self, position: usize, start: Start, ctx: &DispatchContext) -> SendResult {
         let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
-        widen_if_scattered(entry, ctx.worker);
-        let needs_transaction = entry
-            .needs_transaction(&self.routing, |point| ctx.worker.transactions.is_queued(point));
-        let is_exclusive = needs_transaction || entry.is_exclusive();
-        // An exclusive command runs alone, so it stalls later commands even after it is sent.
-        let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
-        if !entry.has_unsent_parts() {
-            return once_sent;
-        }
-        if let Work::Blocking(_) = entry.work {
-            return self.step_blocking(position, ctx);
-        }
-        if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
-            return self.repeat(position, n_bytes, ctx);
-        }
         if let Some(error) = refusal(entry, &mut self.connection, &self.thread, ctx.now) {
             return self.give_up(position, error);
         }
-        let is_task = matches!(entry.work, Work::Task(_));
-        let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
-        let is_strict = entry.is_strict;
-        if self.in_flight.count() > 0 {
-            if may_publish && entry.is_passable_message() {
-                // Such messages leave one by one, and each would revisit all that are held.
-                if self.pipeline.follows_other_message(position) {
-                    return SendResult::Stalled;
-                }
-                if self.retry.holds_message() || self.pipeline.delays_publishing(position) {
-                    self.retry.hold_message();
-                    return SendResult::Sent;
-                }
-            } else if is_exclusive
-                || entry.has_conflict(&self.in_flight)
-                || self.retry.holds_message() && !entry.may_pass_message()
-                || is_strict && !self.pipeline.continues_slot(position)
-                || may_publish && self.pipeline.delays_publishing(position)
-            {
-                return SendResult::Stalled;
+        let sent = match start {
+            Start::Pipelined => {
+                let traits = entry.traits();
+                self.send(position, ctx).map(|()| {
+                    self.in_flight.add_traits(traits);
+                    SendResult::Sent
+                })
             }
-        }
-        let sent = if needs_transaction {
-            self.start_run(self.run_from(position, ctx), ctx)
-        } else if is_strict && let Some(run) = self.strict_run(position, ctx) {
-            self.start_run(run, ctx)
-        } else if is_task {
-            self.start_task(position, ctx)
-        } else {
-            self.send(position, ctx).map(|()| once_sent)
+            Start::Exclusive => self.send(position, ctx).map(|()| SendResult::Stalled),
+            Start::Task => self.start_task(position, ctx),
+            Start::Transaction(run) => self.start_run(run, ctx),
         };
         sent.unwrap_or_else(|reason| self.postpone(position, reason, ctx))
-    }
-
-    /// The run in which the plain command at this position shares a transaction with later ones,
-    /// which would otherwise have to wait for it. One that has waited may have come back from a
-    /// transaction, so it goes to its shard.
-    fn strict_run(&mut self, position: usize, ctx: &DispatchContext) -> Option<Run> {
-        let has_later = position + 1 < self.pipeline.len();
-        let entry = self.pipeline.entry(position)?;
-        let may_start = has_later
-            && self.in_flight.count() == 0
-            && entry.wait.is_none()
-            && entry.may_join_transaction(&self.routing);
-        may_start.then(|| self.run_from(position, ctx)).filter(|run| *run.end() > position)
-    }
-
-    fn run_from(&self, first: usize, ctx: &DispatchContext) -> Run {
-        let is_held = |point| ctx.worker.transactions.is_queued(point);
-        self.pipeline.run_from(first, &self.routing, is_held)
     }
 
     /// Leaves the command at this position unsent, because it may belong to a run.
@@ -157,7 +111,7 @@ impl ClientState {
         match entry.work {
             Work::Spanning(_) => {}
             // The meaning of the next command may depend on its reply, as after WATCH.
-            _ if entry.is_exclusive() => self.retry.stop_deferring(),
+            _ if entry.is_exclusive() => self.retry.stop_collecting(),
             _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
             _ => {}
         }
@@ -214,25 +168,32 @@ impl ClientState {
         SendResult::Advanced
     }
 
-    /// Sends a read again once there is room for its reply of `n_bytes`, which was dropped.
-    fn repeat(&mut self, position: usize, n_bytes: usize, ctx: &DispatchContext) -> SendResult {
+    /// Makes room for the reply of `n_bytes` to a read, which was dropped. Returns `None` if the
+    /// read may now be repeated.
+    #[cold]
+    fn reserve_reply(
+        &mut self,
+        position: usize,
+        n_bytes: usize,
+        ctx: &DispatchContext,
+    ) -> Option<SendResult> {
         if self.connection.write_failed()
             && !self.memory.delays_repeat()
             && self.pipeline.entry(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
         {
             // The client has gone.
             self.complete(position, Bytes::new().into());
-            return SendResult::Advanced;
+            return Some(SendResult::Advanced);
         }
         if !self.accounting().admit_repeat(position, n_bytes, ctx.now) {
-            return SendResult::Stalled;
+            return Some(SendResult::Stalled);
         }
         // Waiting for memory does not count toward the timeout.
         if let Some(wait) = self.pipeline.entry(position).and_then(|entry| entry.wait.as_mut()) {
             wait.dropped_bytes = 0;
             wait.since = ctx.now;
         }
-        self.try_send(position, ctx)
+        None
     }
 
     /// Starts the task at this position. Nothing is in flight.
@@ -316,22 +277,12 @@ impl ClientState {
         if is_single && self.read_with_marks(*run.start(), ctx) {
             return Ok(SendResult::Stalled);
         }
-        let overtakers = self.pipeline.overtakers();
         for position in run {
             let sequence = self.pipeline.sequence_of(position);
             let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
             let Some(entry) = self.pipeline.entry(position) else { continue };
-            if entry.is_passable_message() {
-                continue;
-            }
-            let Some(mut request) = request_of(entry, &self.routing, ctx.worker) else { continue };
-            let later = overtakers.iter().filter(|(other, _)| *other > position);
-            let mut slots: Vec<_> = later.map(|(_, slot)| *slot).collect();
-            if request.has_script() && !slots.is_empty() {
-                // Nobody knew its keys when those commands ran, and it must not see their effects.
-                slots.sort_unstable();
-                request = request.avoiding(slots);
-            } else if is_single && sender.offer_to_shard(entry, &request) {
+            let Some(request) = request_of(entry, &self.routing, ctx.worker) else { continue };
+            if is_single && sender.offer_to_shard(entry, &request) {
                 break;
             }
             entry.enter_transaction();
@@ -340,11 +291,8 @@ impl ClientState {
         Ok(SendResult::Stalled)
     }
 
-    /// Takes the next step of the blocking command at this position.
+    /// Takes the next step of the blocking command at this position. Nothing is in flight.
     fn step_blocking(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
-        if self.in_flight.count() > 0 {
-            return SendResult::Stalled;
-        }
         let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
         let sequence = self.pipeline.sequence_of(position);
         let Some(context) = self.pipeline.entry(position).map(|entry| entry.context) else {
@@ -419,7 +367,7 @@ fn widen_if_scattered(entry: &mut PipelineEntry, worker: &Worker) {
     if let Work::Gather(gather) = &entry.work
         && gather.is_atomic()
         && gather.in_flight() == 0
-        // A dropped read has a place in the queue for memory, which only `repeat` gives up.
+        // A dropped read has a place in the queue for memory, which only `reserve_reply` gives up.
         && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
         && !worker.table().has_one_owner(gather.points())
     {

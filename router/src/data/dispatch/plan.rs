@@ -10,10 +10,9 @@ use ring::{KeyHash, Point};
 use router_protocol::digests::SCRIPT_BYTES;
 
 use super::transaction::{Placement, place, split};
-use crate::PipelineOrder;
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
-use crate::commands::script_history::{Behavior, Fingerprint, ScriptHistory, Trials};
+use crate::commands::script_history::{Fingerprint, ScriptHistory};
 use crate::data::client::{Scope, Work};
 use crate::routing::table::Table;
 
@@ -24,7 +23,6 @@ pub(super) struct Planner {
     pub(super) hash: KeyHash,
     /// See [`crate::OptionValues::split_multi_key`].
     pub(super) split_multi_key: bool,
-    pub(super) pipeline_order: PipelineOrder,
     pub(super) is_restoring: bool,
 }
 
@@ -34,14 +32,13 @@ impl Planner {
         self,
         transaction: Transaction,
         history: &ScriptHistory,
-        trials: &mut Trials,
     ) -> Result<Work, String> {
         let placement = place(&transaction, self.hash);
         let request = ClientRequest::Transaction(transaction);
         match placement {
             Placement::InSlot { .. } if request.has_too_many_arguments() => self.spanning(request),
             Placement::InSlot { point, writes } => {
-                Ok(self.in_slot(request, point, writes, history, trials))
+                Ok(self.in_slot(request, point, writes, history))
             }
             Placement::Spanning => self.spanning(request),
         }
@@ -54,11 +51,10 @@ impl Planner {
         point: Point,
         writes: bool,
         history: &ScriptHistory,
-        trials: &mut Trials,
     ) -> Work {
         let mut scope = Scope::Slot;
         if let Some(script) = Fingerprint::of(request.commands(), false) {
-            match self.scope_of(script, history, trials) {
+            match self.scope_of(script, history) {
                 Some(predicted) => scope = predicted,
                 None => return Work::spanning(request, Some(script)),
             }
@@ -78,13 +74,12 @@ impl Planner {
         point: Point,
         writes: bool,
         history: &ScriptHistory,
-        trials: &mut Trials,
     ) -> Work {
         let Some(source) = pinned else {
-            return self.in_slot(ClientRequest::Command(call), point, writes, history, trials);
+            return self.in_slot(ClientRequest::Command(call), point, writes, history);
         };
         let script = Fingerprint::of_pinned(&call, &source);
-        let Some(scope) = self.scope_of(script, history, trials) else {
+        let Some(scope) = self.scope_of(script, history) else {
             return Work::spanning(ClientRequest::Command(source.expand(&call)), Some(script));
         };
         let (call, pinned) = if SCRIPT_BYTES.contains(&source.text.len()) {
@@ -96,22 +91,9 @@ impl Planner {
     }
 
     /// Returns `None` if the script is expected to leave its slot.
-    fn scope_of(
-        self,
-        script: Fingerprint,
-        history: &ScriptHistory,
-        trials: &mut Trials,
-    ) -> Option<Scope> {
-        let behavior = history.behavior(script);
-        // In a strict pipeline, nothing overtakes a script anyway.
-        let needs_trial =
-            trials.record(behavior.is_some()) && self.pipeline_order == PipelineOrder::PerKey;
-        Some(match behavior {
-            _ if !self.uses_transactions() || self.hash.is_colocated() => Scope::Script(script),
-            Some(Behavior::Escaped(_)) => return None,
-            None if needs_trial => Scope::Trial(script),
-            None | Some(Behavior::Stayed) => Scope::Script(script),
-        })
+    fn scope_of(self, script: Fingerprint, history: &ScriptHistory) -> Option<Scope> {
+        let is_confined = !self.uses_transactions() || self.hash.is_colocated();
+        (is_confined || !history.has_escaped(script)).then_some(Scope::Script(script))
     }
 
     /// Plans a request that is known to use several slots.
@@ -123,7 +105,7 @@ impl Planner {
         Ok(Work::spanning(request, script))
     }
 
-    /// Plans a command such as MGET, which can be split by key. On one shard, it stays pipelined.
+    /// Plans a command such as MGET, which can be split by key.
     pub(super) fn gather(
         self,
         spec: &'static CommandSpec,

@@ -17,7 +17,6 @@ use crate::commands::merge::Gather;
 use crate::commands::queued_answers::QueuedAnswers;
 use crate::commands::request::ClientRequest;
 use crate::commands::route::Route;
-use crate::commands::script_history::Trials;
 use crate::commands::scripts::long_script_to_load;
 use crate::commands::walk::Walk;
 use crate::data::client::{Action, Work};
@@ -34,7 +33,6 @@ pub(super) struct ScriptResolver<'a> {
     thread: &'a Rc<Thread>,
     rights: Rights,
     hash: KeyHash,
-    trials: &'a mut Trials,
     /// Set for a transaction with commands that the router answers.
     answers: Option<&'a mut QueuedAnswers>,
 }
@@ -44,10 +42,9 @@ impl<'a> ScriptResolver<'a> {
         thread: &'a Rc<Thread>,
         rights: Rights,
         hash: KeyHash,
-        trials: &'a mut Trials,
         answers: Option<&'a mut QueuedAnswers>,
     ) -> Self {
-        Self { thread, rights, hash, trials, answers }
+        Self { thread, rights, hash, answers }
     }
 
     /// Like [`Self::plan`], but first looks up the scripts that are not cached.
@@ -135,7 +132,7 @@ impl<'a> ScriptResolver<'a> {
         let work = match request {
             ClientRequest::Transaction(mut transaction) => {
                 scripts.resolve_all(&mut transaction.commands, role);
-                planner.exec(transaction, &history, self.trials)
+                planner.exec(transaction, &history)
             }
             ClientRequest::Command(command) => {
                 let reroute = || route_command(self.thread, &command, self.rights, self.hash);
@@ -143,7 +140,7 @@ impl<'a> ScriptResolver<'a> {
                     Route::One { point, writes, .. } => {
                         let call = scripts.pin(command, role);
                         let writes = writes && role >= Role::Write;
-                        Ok(planner.call_in_slot(call, point, writes, &history, self.trials))
+                        Ok(planner.call_in_slot(call, point, writes, &history))
                     }
                     Route::Spanning(_) => {
                         planner.spanning(ClientRequest::Command(scripts.resolve(command, role)))

@@ -29,7 +29,7 @@ use crate::routing::wait_reason::WaitReason;
 
 /// The result of trying to send one command of a pipeline.
 pub(super) enum SendResult {
-    /// The command has nothing left to send, or is a message that later commands may pass.
+    /// The command has nothing left to send.
     Sent,
     /// The command failed or finished its script lookup, so the pipeline has changed.
     Advanced,
@@ -101,7 +101,7 @@ impl<'a> Sender<'a> {
                 {
                     let frame = worker.thread.scripts.frame_with_libraries(request);
                     upstream.send(&header, &frame, to, *writes, now);
-                } else if let Scope::Script(_) | Scope::Trial(_) = scope
+                } else if let Scope::Script(_) = scope
                     && !wait.as_ref().is_some_and(|wait| may_have_missed(&wait.reason))
                     && let Some(frame) = upstream.abbreviate(frame, pinned.as_deref())
                 {
@@ -111,9 +111,6 @@ impl<'a> Sender<'a> {
                     upstream.send(&header, &full_frame(frame, pinned.as_deref()), to, *writes, now);
                 }
                 *sent = true;
-                if let Scope::Script(_) = scope {
-                    self.in_flight.add_script(*point);
-                }
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
                 let (groups, result) = group_by_shard(gather, self.ctx, trust_table, for_reads);
@@ -130,7 +127,7 @@ impl<'a> Sender<'a> {
     fn send_keys(mut self, gather: &mut Gather, groups: Groups, mut header: Header) {
         header.is_independent = self.in_flight.count() == 0;
         for (upstream, keys) in groups.into_values() {
-            if keys.len() > 1 {
+            if keys.len() > 1 && !gather.is_atomic() {
                 let points = keys.iter().map(|key| gather.point(*key));
                 points.for_each(|point| self.in_flight.add_key(point, gather.writes()));
             }

@@ -1,9 +1,4 @@
 //! Shell. Prepares a client's requests for the transaction service, and receives their results.
-//!
-//! A *run* is a series of requests in a pipeline that span slots, together with the plain commands
-//! between them. It is submitted at once, so that it shares its commits. To keep the client's
-//! order, a run starts when nothing is in flight, and later commands wait until it has ended.
-//! In a strict pipeline, any commands for different slots form a run.
 
 use resp::redis::ErrorKind;
 use runner::{Body, Request};

@@ -302,7 +302,6 @@ impl Backend for View<'_> {
 
     fn run(&mut self, call: Call<'_>, limits: Limits) -> Result<Reply, CommandError> {
         let Self { request, hash, .. } = *self;
-        call.keys.iter().try_for_each(|key| request.check_slot(key))?;
         if self.needs_new_version(call) {
             return Err(CommandError::too_large(NO_VERSION));
         }
@@ -319,10 +318,7 @@ impl Backend for View<'_> {
         }
         let growth = call.growth(std::mem::take(&mut self.script_has_written));
         self.command = CommandState::new(call.spec.change(call.command), growth);
-        let resolve_key = |name: &[u8]| {
-            let key = RecordKey::of(hash, name);
-            request.check_slot(&key).map(|()| key)
-        };
+        let resolve_key = |name: &[u8]| Ok(RecordKey::of(hash, name));
         let before_writes = self.staging.mark_before_writes();
         match (call.run(self, Some(&resolve_key), limits), self.command.damage.take()) {
             (Err(_), _) if self.command.sight == Sight::Partial => {

@@ -2,14 +2,12 @@ use resp::commands::lookup;
 use ring::{DatabaseSet, HashTags};
 
 use super::*;
-use crate::commands::script_history::MAX_TRIALS_IN_A_ROW;
 use crate::data::client::Action;
 use crate::routing::table::Owner;
 
 const DEFAULT: Planner = Planner {
     hash: KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 },
     split_multi_key: false,
-    pipeline_order: PipelineOrder::PerKey,
     is_restoring: false,
 };
 const RESERVED_DATABASE: Planner =
@@ -30,7 +28,6 @@ fn describe(plan: &Result<Work, String>) -> &str {
         Ok(Work::One { scope: Scope::Slot, writes: true, .. }) => "write in slot",
         Ok(Work::One { scope: Scope::Slot, writes: false, .. }) => "read in slot",
         Ok(Work::One { scope: Scope::Script(_), .. }) => "pipelined script",
-        Ok(Work::One { scope: Scope::Trial(_), .. }) => "trial",
         Ok(Work::Gather(gather)) if gather.is_atomic() => "one shard",
         Ok(Work::Gather(_)) => "split",
         Ok(Work::Spanning(spanning)) if spanning.script.is_some() => "spanning script",
@@ -41,14 +38,13 @@ fn describe(plan: &Result<Work, String>) -> &str {
     }
 }
 
-/// Plans a script, after one with the text `stays` has stayed and `escapes` has escaped.
-fn plan_script(planner: Planner, text: &str, trials: &mut Trials) -> Result<Work, String> {
+/// Plans a script, after one with the text `escapes` has escaped.
+fn plan_script(planner: Planner, text: &str) -> Result<Work, String> {
     let eval = |text| Command::new(&["EVAL", text, "1", "a"]);
     let mut history = ScriptHistory::default();
-    history.record_stay(Fingerprint::of(&[eval("stays")], false).unwrap());
     history.record_escape(Fingerprint::of(&[eval("escapes")], false).unwrap());
     let request = ClientRequest::Command(eval(text));
-    Ok(planner.in_slot(request, planner.hash.point(b"a"), true, &history, trials))
+    Ok(planner.in_slot(request, planner.hash.point(b"a"), true, &history))
 }
 
 #[test]
@@ -91,7 +87,7 @@ fn an_exec_is_planned_by_the_slots_of_its_keys() {
     let cases = [
         (DEFAULT, "GET a; GET {a}1", "read in slot"),
         (DEFAULT, "GET a; INCR {a}1", "write in slot"),
-        (DEFAULT, "GET a; EVAL script 1 a", "trial"),
+        (DEFAULT, "GET a; EVAL script 1 a", "pipelined script"),
         (DEFAULT, "INCR a; INCR b", "spanning"),
         (colocated(), "INCR a; INCR b; DBSIZE", "write in slot"),
         (RESERVED_DATABASE, "SET a 1; SET b 1", "split"),
@@ -99,34 +95,17 @@ fn an_exec_is_planned_by_the_slots_of_its_keys() {
     ];
     for (row, (planner, lines, expected)) in cases.into_iter().enumerate() {
         let transaction = Transaction::new(Vec::new(), lines.split("; ").map(command).collect());
-        let plan = planner.exec(transaction, &ScriptHistory::default(), &mut Trials::default());
+        let plan = planner.exec(transaction, &ScriptHistory::default());
         assert_eq!(describe(&plan), expected, "row {row}: {lines}");
     }
 }
 
 #[test]
 fn a_script_is_planned_by_its_history_if_it_can_leave_its_slot() {
-    for (text, expected) in
-        [("new", "trial"), ("stays", "pipelined script"), ("escapes", "spanning script")]
-    {
-        let plan = |planner| plan_script(planner, text, &mut Trials::default());
+    for (text, expected) in [("new", "pipelined script"), ("escapes", "spanning script")] {
+        let plan = |planner| plan_script(planner, text);
         assert_eq!(describe(&plan(DEFAULT)), expected, "{text}");
         let confined = [colocated(), RESERVED_DATABASE].map(plan);
         assert_eq!(confined.each_ref().map(describe), ["pipelined script"; 2], "{text}");
-    }
-}
-
-#[test]
-fn generated_scripts_are_pipelined_until_a_known_one_arrives() {
-    let mut trials = Trials::default();
-    for (text, count, expected) in [
-        ("new", MAX_TRIALS_IN_A_ROW, "trial"),
-        ("new", u8::MAX, "pipelined script"),
-        ("stays", 1, "pipelined script"),
-        ("new", 1, "trial"),
-    ] {
-        for _ in 0..count {
-            assert_eq!(describe(&plan_script(DEFAULT, text, &mut trials)), expected, "{text}");
-        }
     }
 }

@@ -105,16 +105,6 @@ fn a_call_by_reference_has_the_flags_of_its_script() {
 }
 
 #[test]
-fn a_script_fails_only_if_it_really_uses_an_avoided_slot() {
-    let mut data = Fixture::new();
-    let request = script("call('INCR', 'n') return call('GET', 'a') or call('GET', 'b')");
-    let request = request.avoiding(vec![key("b").point().slot().start()]);
-    assert!(data.one(request.clone()).starts_with("-TRYAGAIN") && data.writes.is_empty());
-    data.call("SET a 1");
-    assert_eq!(data.one(request), "1");
-}
-
-#[test]
 fn a_loop_over_an_index_or_a_counter_takes_few_rounds() {
     let mut data = Fixture::new();
     data.one(script(
