@@ -213,11 +213,13 @@ impl Executor {
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
-        if let Some(mark) = session.header.as_ref().and_then(Header::mark) {
-            return self.run_marked(mark, session, invocation, command, spec);
-        }
         let mut keys = std::mem::take(&mut self.keys);
-        let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
+        let outcome =
+            if session.header.as_ref().is_some_and(|it| it.is_marked || it.since.is_some()) {
+                self.run_marked(&mut keys, session, invocation, command, spec)
+            } else {
+                self.run_with_key_buffer(&mut keys, session, invocation, command, spec)
+            };
         keys.clear();
         keys.shrink_to(MAX_RETAINED_KEYS);
         self.keys = keys;

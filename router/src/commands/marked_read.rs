@@ -1,11 +1,9 @@
-//! Pure. A read across shards that takes one round and no locks (ADR 70).
+//! Pure. The marks that a worker knows, and a read across shards that uses them (ADR 70).
 //!
 //! Each part carries a mark that its shard has issued before the round began. If no shard has
 //! changed a key since its mark, all values were current when the round began.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::num::NonZeroU64;
 
 use resp::redis::Session;
 use resp::{Rope, Value};
@@ -23,7 +21,7 @@ const MAX_PERIOD: u32 = 64;
 #[derive(Debug, Default)]
 pub(crate) struct KnownMarks {
     /// By the shard's index in the routing table. If that changes, the shard rejects the mark.
-    by_shard: BTreeMap<u32, Mark>,
+    by_shard: Vec<Mark>,
     /// How many reads will go straight to a transaction.
     n_skips: u32,
     /// The value of `n_skips` after the next fallback.
@@ -31,15 +29,31 @@ pub(crate) struct KnownMarks {
 }
 
 impl KnownMarks {
+    #[inline]
     pub(crate) fn of(&self, shard: u32) -> Mark {
-        self.by_shard.get(&shard).copied().unwrap_or(NO_MARK)
+        self.by_shard.get(shard as usize).copied().unwrap_or(NO_MARK)
+    }
+
+    /// The mark for a whole read. A shard that accepts those issues marks of 64 bits, and never 1.
+    #[inline]
+    pub(crate) fn since(&self, shard: u32) -> NonZeroU64 {
+        NonZeroU64::new(self.of(shard) as u64).unwrap_or(NonZeroU64::MIN)
+    }
+
+    pub(crate) fn insert(&mut self, shard: u32, mark: Mark) {
+        let index = shard as usize;
+        self.by_shard.resize(self.by_shard.len().max(index + 1), NO_MARK);
+        self.by_shard[index] = mark;
     }
 
     /// Whether the next read should try marks.
-    pub(crate) const fn take_turn(&mut self) -> bool {
-        let is_due = self.n_skips == 0;
+    pub(crate) const fn are_due(&self) -> bool {
+        self.n_skips == 0
+    }
+
+    /// Records that a read has gone straight to a transaction.
+    pub(crate) const fn record_skip(&mut self) {
         self.n_skips = self.n_skips.saturating_sub(1);
-        is_due
     }
 
     pub(crate) fn record_fallback(&mut self) {
@@ -47,7 +61,7 @@ impl KnownMarks {
         self.penalty = (2 * self.penalty + 1).min(MAX_PERIOD - 1);
     }
 
-    const fn record_success(&mut self) {
+    pub(crate) const fn record_success(&mut self) {
         self.penalty /= 2;
     }
 }
@@ -67,21 +81,15 @@ enum Verdict {
 #[derive(Debug)]
 pub(crate) struct MarkedRead {
     gather: Gather,
-    marks: Rc<RefCell<KnownMarks>>,
     /// The shard of each part.
     shards: Vec<u32>,
-    is_repeat: bool,
     verdict: Verdict,
 }
 
 impl MarkedRead {
     /// All keys must have been taken from `gather`.
-    pub(crate) const fn new(
-        gather: Gather,
-        marks: Rc<RefCell<KnownMarks>>,
-        is_repeat: bool,
-    ) -> Self {
-        Self { gather, marks, shards: Vec::new(), is_repeat, verdict: Verdict::Current }
+    pub(crate) const fn new(gather: Gather) -> Self {
+        Self { gather, shards: Vec::new(), verdict: Verdict::Current }
     }
 
     pub(crate) const fn gather(&self) -> &Gather {
@@ -94,14 +102,16 @@ impl MarkedRead {
         self.gather.record_sent(keys)
     }
 
-    /// Records the reply to a part, or `None` if it will have none.
-    pub(crate) fn on_reply(&mut self, part: u32, reply: Option<&Rope>) {
-        let parsed = reply.and_then(|reply| parse_reply(reply.parse().ok()?));
-        let Some(((mark, result), shard)) = parsed.zip(self.shards.get(part as usize)) else {
+    /// Records the reply to a part and its mark, or `None` if it will have none.
+    pub(crate) fn on_reply(&mut self, part: u32, reply: Option<(&Rope, &mut KnownMarks)>) {
+        let parsed =
+            reply.and_then(|(reply, marks)| Some((parse_reply(reply.parse().ok()?)?, marks)));
+        let Some((((mark, result), marks), shard)) = parsed.zip(self.shards.get(part as usize))
+        else {
             self.verdict = Verdict::Failed;
             return self.gather.requeue(part);
         };
-        self.marks.borrow_mut().by_shard.insert(*shard, mark);
+        marks.insert(*shard, mark);
         if result.is_some() {
             self.gather.on_value(part, result);
         } else {
@@ -115,14 +125,13 @@ impl MarkedRead {
         self.verdict == Verdict::Current && self.gather.is_done()
     }
 
-    /// Whether to try another round, with the marks that this one has brought.
+    /// Whether another round may succeed, with the marks that this one has brought.
     pub(crate) fn may_repeat(&self) -> bool {
-        self.verdict == Verdict::Outdated && !self.is_repeat
+        self.verdict == Verdict::Outdated
     }
 
     /// Builds the client's reply, once the round [has succeeded](Self::has_succeeded).
     pub(crate) fn finish(self, session: &mut Session) -> Value {
-        self.marks.borrow_mut().record_success();
         self.gather.finish(session)
     }
 }
@@ -136,7 +145,7 @@ mod tests {
         let mut marks = KnownMarks::default();
         let skips_after_fallback = |marks: &mut KnownMarks| {
             marks.record_fallback();
-            (0..MAX_PERIOD).take_while(|_| !marks.take_turn()).count()
+            std::iter::from_fn(|| (!marks.are_due()).then(|| marks.record_skip())).count()
         };
         let skips = [(); 8].map(|()| skips_after_fallback(&mut marks));
         assert_eq!(skips, [0, 1, 3, 7, 15, 31, 63, 63]);

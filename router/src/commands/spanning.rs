@@ -5,7 +5,7 @@ use bytes::Bytes;
 use resp::redis::Session;
 use resp::{Command, Rope, Value};
 
-use crate::commands::marked_read::MarkedRead;
+use crate::commands::marked_read::{KnownMarks, MarkedRead};
 use crate::commands::request::ClientRequest;
 use crate::commands::script_history::Fingerprint;
 
@@ -18,7 +18,7 @@ pub(crate) enum Stage {
     /// It may still be offered to a single shard.
     New,
     AtShard,
-    /// Parts of a [`MarkedRead`] are in flight.
+    /// Parts of a [`MarkedRead`] are in flight, or its reply waits for earlier reads.
     Marked,
     /// A single shard will not do.
     NeedsTransaction,
@@ -35,7 +35,7 @@ pub(crate) struct Spanning {
     /// Set once the request has exceeded the limits of a transaction. Holds the encoded error, in
     /// case nothing else can run it.
     pub(crate) too_large: Option<Bytes>,
-    /// The round of a read with marks that is in flight, or has just failed.
+    /// The round of a read with marks that is in flight.
     pub(crate) read: Option<Box<MarkedRead>>,
 }
 
@@ -54,8 +54,8 @@ impl Spanning {
     /// How many of its requests are in flight.
     pub(crate) fn in_flight(&self) -> usize {
         match &self.read {
-            Some(read) if self.stage == Stage::Marked => read.gather().in_flight(),
-            _ => usize::from(self.is_sent()),
+            Some(read) => read.gather().in_flight(),
+            None => usize::from(matches!(self.stage, Stage::AtShard | Stage::InTransaction)),
         }
     }
 
@@ -64,7 +64,7 @@ impl Spanning {
     pub(crate) fn on_marked_reply(
         &mut self,
         part: u32,
-        reply: Option<&Rope>,
+        reply: Option<(&Rope, &mut KnownMarks)>,
         session: &mut Session,
     ) -> Option<Value> {
         let read = self.read.as_mut()?;
@@ -73,7 +73,8 @@ impl Spanning {
             return self.read.take().map(|read| read.finish(session));
         }
         if read.gather().in_flight() == 0 {
-            self.stage = Stage::NeedsTransaction;
+            self.stage = if read.may_repeat() { Stage::New } else { Stage::NeedsTransaction };
+            self.read = None;
         }
         None
     }

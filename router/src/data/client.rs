@@ -33,6 +33,7 @@ mod connection;
 mod entry;
 mod halt;
 mod in_flight;
+mod marked_replies;
 mod memory;
 mod ordering;
 mod outcome;
@@ -41,6 +42,7 @@ mod pipeline;
 pub(crate) mod relocation;
 mod reply_mode;
 mod retry;
+mod round;
 mod routing;
 mod slow_command;
 mod submitted;
@@ -203,6 +205,7 @@ impl Client {
         }
         let is_retried = !matches!(outcome, RequestOutcome::Reply(_) | RequestOutcome::Unknown(_));
         state.apply_outcome(sequence, part, outcome);
+        state.advance_round();
         if state.memory.is_counted() {
             state.accounting().finish_reply(sequence, is_retried);
         }

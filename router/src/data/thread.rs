@@ -16,6 +16,7 @@ use transactions::WorkerId;
 
 use crate::Config;
 use crate::accounts::Accounts;
+use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::ScriptHistory;
 use crate::commands::scripts::SharedScripts;
 use crate::data::busy_poll::BusyPoll;
@@ -47,6 +48,7 @@ pub(crate) struct Thread {
     /// Shared by all threads, because a client may load a script on one and run it on another.
     pub(crate) scripts: SharedScripts,
     pub(crate) script_history: RefCell<ScriptHistory>,
+    pub(crate) marks: RefCell<KnownMarks>,
     pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
     routing_generation: Cell<u64>,
@@ -89,6 +91,7 @@ impl Thread {
             clock,
             scripts,
             script_history: RefCell::default(),
+            marks: RefCell::default(),
             user_meter: UserMeter::new(Instant::now()),
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),

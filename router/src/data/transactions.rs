@@ -24,7 +24,6 @@ use tokio_util::task::TaskTracker;
 use transactions::Priority;
 use transactions::forwarding::{Executed, Ledger};
 
-use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::Fingerprint;
 use crate::data::client::Client;
 use crate::data::thread::Thread;
@@ -81,8 +80,6 @@ pub(crate) type Deliver = fn(&Destination, Completion) -> bool;
 pub(crate) struct Transactions {
     thread: Rc<Thread>,
     deliver: Deliver,
-    /// For the reads that need no transaction.
-    pub(crate) marks: Rc<RefCell<KnownMarks>>,
     scheduler: RefCell<Scheduler<Job>>,
     may_start: Notify,
     n_batches: Cell<usize>,
@@ -107,7 +104,6 @@ impl Transactions {
     pub(crate) fn new(thread: Rc<Thread>, deliver: Deliver) -> Rc<Self> {
         Rc::new(Self {
             deliver,
-            marks: Rc::default(),
             scheduler: RefCell::new(Scheduler::new()),
             may_start: Notify::new(),
             n_batches: Cell::new(0),

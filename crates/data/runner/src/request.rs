@@ -221,7 +221,7 @@ impl Request {
 
     /// Whether its context and its body are all that another router needs in order to run it.
     pub fn is_self_contained(&self) -> bool {
-        !(self.context.is_tracked && self.has_script()) && !self.spans_databases()
+        !(self.spans_databases() || self.context.is_tracked && self.has_script())
     }
 
     /// See [`Transaction::spans_databases`].

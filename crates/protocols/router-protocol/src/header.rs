@@ -2,6 +2,8 @@
 //!
 //! The router's own requests, such as the steps of a transaction, have none.
 
+use std::num::NonZeroU64;
+
 use bytes::{Buf as _, BytesMut};
 use resp::CommandDecoder;
 use resp::redis::OwnDatabases;
@@ -10,7 +12,7 @@ use ring::{DatabaseSet, Point};
 use crate::context::RequestContext;
 use crate::marked::Mark;
 
-/// The size of an encoded header.
+/// The size of an encoded header, without its [suffix](Header::suffix).
 pub const HEADER_BYTES: usize = 34;
 /// The first byte of a header. No RESP frame starts with it.
 const MARKER: u8 = 0xff;
@@ -30,6 +32,9 @@ const MARKED: u8 = 1 << 1;
 const REPEAT: u8 = 1 << 2;
 const TRACKED: u8 = 1 << 3;
 const BULK: u8 = 1 << 4;
+const WANTS_MARK: u8 = 1 << 6;
+/// Unlike the others, this flag lengthens the header, so it needs `Feature::MarkedRuns`.
+const SINCE: u8 = 1 << 7;
 
 /// Everything that a shard needs to know about a request, apart from its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +61,10 @@ pub struct Header {
     pub is_marked: bool,
     /// Whether an earlier round of that read has counted its hits and reported its misses.
     pub is_repeat: bool,
+    /// The mark of a whole [`marked`](crate::marked) read, which keeps its point.
+    pub since: Option<NonZeroU64>,
+    /// Whether the reply to that read should bring a new mark, if anything was written meanwhile.
+    pub wants_mark: bool,
 }
 
 impl Header {
@@ -71,6 +80,8 @@ impl Header {
             has_documents: false,
             is_marked: false,
             is_repeat: false,
+            since: None,
+            wants_mark: false,
         }
     }
 
@@ -126,8 +137,16 @@ impl Header {
             | flag(self.is_marked, MARKED)
             | flag(self.is_repeat, REPEAT)
             | flag(is_tracked, TRACKED)
-            | flag(is_bulk, BULK);
+            | flag(is_bulk, BULK)
+            | flag(self.wants_mark, WANTS_MARK)
+            | flag(self.since.is_some(), SINCE);
         bytes
+    }
+
+    /// The bytes that must follow those of [`Self::encode`].
+    #[inline]
+    pub fn suffix(&self) -> Option<[u8; 8]> {
+        self.since.map(|mark| mark.get().to_le_bytes())
     }
 
     /// Decodes the header at the start of `input`, and advances past it. Returns `None` if there is
@@ -145,6 +164,12 @@ impl Header {
         let has = |flag: u8| flags & flag != 0;
         let set = DatabaseSet::from_bits(u16::from_le_bytes(*databases));
         let databases = OwnDatabases { set, has_private_channels: has(PRIVATE_CHANNELS) };
+        let (since, rest) = if more_flags & SINCE == 0 {
+            (None, rest)
+        } else {
+            let (mark, rest) = rest.split_first_chunk()?;
+            (Some(NonZeroU64::new(u64::from_le_bytes(*mark)).unwrap_or(NonZeroU64::MIN)), rest)
+        };
         *input = rest;
         Some(Self {
             context: RequestContext {
@@ -165,6 +190,8 @@ impl Header {
             has_documents: more_flags & DOCUMENTS != 0,
             is_marked: more_flags & MARKED != 0,
             is_repeat: more_flags & REPEAT != 0,
+            since,
+            wants_mark: more_flags & WANTS_MARK != 0,
         })
     }
 }
@@ -180,10 +207,9 @@ pub fn read_header(
     if input.first() != Some(&MARKER) || header.is_some() || !decoder.is_at_start() {
         return true;
     }
-    *header = Header::decode(&mut &input[..]);
-    if header.is_some() {
-        input.advance(HEADER_BYTES);
-    }
+    let mut rest = &input[..];
+    *header = Header::decode(&mut rest);
+    input.advance(input.len() - rest.len());
     header.is_some()
 }
 
@@ -240,8 +266,9 @@ mod tests {
     fn a_header_stays_with_its_request_however_the_stream_is_split() {
         let frame = |value: &[u8]| Command::new(&[b"SET", &b"k"[..], value]).into_raw();
         // The last value is too large, so its bytes are discarded as they arrive.
-        let stream = [&full().encode()[..], &frame(b"a"), &frame(b"b"), &frame(&[MARKER; 99])];
-        let stream = stream.concat();
+        let sent = Header { since: NonZeroU64::new(11), wants_mark: true, ..full() };
+        let frames = [frame(b"a"), frame(b"b"), frame(&[MARKER; 99])].concat();
+        let stream = [&sent.encode()[..], &sent.suffix().unwrap(), &frames].concat();
         for n_bytes in 1..=stream.len() {
             let limits = Limits { max_bulk_bytes: 10, ..Limits::default() };
             let mut decoder = CommandDecoder::new(limits);
@@ -256,7 +283,7 @@ mod tests {
                     requests.push((header.take(), matches!(decoded, Decoded::Command(_))));
                 }
             }
-            assert_eq!(requests, [(Some(full()), true), (None, true), (None, false)]);
+            assert_eq!(requests, [(Some(sent), true), (None, true), (None, false)]);
         }
     }
 }

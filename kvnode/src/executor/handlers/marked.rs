@@ -1,60 +1,71 @@
-//! Shell. Executes a shard's part of a read across shards that takes no locks (ADR 70).
+//! Shell. Executes a read that proves without locks that its keys have not changed (ADR 70).
 
 use commands::Session;
+use planted::Bug;
 use resp::Command;
 use resp::commands::CommandSpec;
 use resp::redis::{EventClasses, Reply};
-use router_protocol::marked::{self, Mark};
+use router_protocol::marked::{self, Notice};
 use runner::MAX_SKEW_MICROS;
 use store::RecordKey;
 
 use super::transact::Invocation;
 use crate::executor::{CommandOutcome, Executor, NotRun};
 
-const NOT_ALLOWED: &str = "ERR only MGET and EXISTS can be sent with a mark";
+const NOT_ALLOWED: &str = "ERR only reads of declared keys can be sent with a mark";
 
 impl Executor {
-    /// Runs a read with all its usual checks, and withholds the result if one of its keys may have
-    /// changed since `mark`, or has expired by another shard's clock.
+    /// Runs a read with all its usual checks, and tells if one of its keys may have changed since
+    /// the mark in its header, or has expired by another shard's clock.
     #[inline(never)]
     pub(super) fn run_marked(
         &mut self,
-        mark: Mark,
+        keys: &mut Vec<RecordKey>,
         session: &Session,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
-        if !marked::is_allowed(spec.id) {
-            return Err(NOT_ALLOWED.into());
-        }
+        let header = session.header.as_ref().filter(|_| marked::is_allowed(spec));
+        let header = header.ok_or(NOT_ALLOWED)?;
         // The first round has counted the lookups, and has reported the misses.
-        let is_repeat = session.header.is_some_and(|header| header.is_repeat);
+        let is_repeat = header.is_repeat;
         let lookups = self.data.stats.lookups;
         let classes = self.data.broker.notified_classes;
         if is_repeat {
             self.data.broker.notified_classes = classes.without(EventClasses::KEY_MISS);
         }
         self.data.earliest_expiry_ms = u64::MAX;
-        let mut keys = Vec::with_capacity(command.len());
-        let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
+        let outcome = self.run_with_key_buffer(keys, session, invocation, command, spec);
         if is_repeat {
             self.data.broker.notified_classes = classes;
             self.data.stats.lookups.hits = lookups.hits;
             self.data.stats.lookups.misses = lookups.misses;
         }
-        match outcome? {
-            CommandOutcome::Reply(result, batch) if !matches!(result, Reply::Error(_)) => {
-                // Keys with one expiry time must vanish together, whichever shard's clock is ahead.
-                let latest_ms = self.data.clock.expiry_now() + MAX_SKEW_MICROS / 1_000;
-                // This comes after the read, whose removal of an expired key is a change too.
-                let marks = self.data.writer.marks();
-                let is_current = self.data.earliest_expiry_ms > latest_ms
-                    && marks.are_unchanged(mark, keys.iter().map(RecordKey::point));
-                let reply = marked::reply(marks.issue(), is_current.then_some(result));
-                Ok(CommandOutcome::Reply(reply, batch))
+        let Ok(CommandOutcome::Reply(result, batch)) = outcome else { return outcome };
+        let mark = header.since.map_or_else(|| header.point.0.try_into().unwrap_or(0), u64::from);
+        // Keys with one expiry time must vanish together, whichever shard's clock is ahead.
+        let expires_soon = self.data.earliest_expiry_ms != u64::MAX
+            && self.data.earliest_expiry_ms
+                <= self.data.clock.expiry_now() + MAX_SKEW_MICROS / 1_000;
+        // This comes after the read, whose removal of an expired key is a change too.
+        let marks = self.data.writer.marks();
+        let is_latest = marks.is_latest(mark);
+        let has_changed = expires_soon
+            || !is_latest && !marks.are_unchanged(mark, keys.iter().map(RecordKey::point));
+        let reply = if header.since.is_some() {
+            let has_notice = has_changed || header.wants_mark && !is_latest;
+            if has_notice {
+                Notice { mark: marks.issue(), has_changed }.wrap(result)
+            } else {
+                result
             }
-            failure => Ok(failure),
-        }
+        } else if let Reply::Error(_) = result {
+            result
+        } else {
+            let has_result = !has_changed || planted::is(Bug::RunKeepsFlaggedRead);
+            marked::reply(marks.issue().into(), has_result.then_some(result))
+        };
+        Ok(CommandOutcome::Reply(reply, batch))
     }
 }

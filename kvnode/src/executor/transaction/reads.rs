@@ -116,7 +116,7 @@ impl Transaction<'_> {
         max_fields: usize,
     ) -> Result<ExpiredFields, StoreError> {
         if let Some(fields) = FieldExpiry::of(key, entry.kind, &entry.value) {
-            self.note_expiry(fields.last_ms);
+            self.note_expiry(fields.first_ms);
         }
         let is_no_loop = std::mem::take(&mut self.context.is_no_loop);
         let result = commands::expire_fields(self, key, entry, max_fields);

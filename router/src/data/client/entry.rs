@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::halt::Halt;
 use super::ordering::Order;
+use super::round::Marking;
 use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
@@ -40,6 +41,7 @@ pub(crate) struct PipelineEntry {
     /// Whether CLIENT REPLY has turned off the reply.
     pub(crate) drops_reply: bool,
     pub(crate) order: Order,
+    pub(crate) marking: Marking,
     /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
     pub(crate) if_lost: Option<Halt>,
     /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
@@ -230,6 +232,7 @@ impl PipelineEntry {
             self.widen(None);
         }
         self.wait = None;
+        self.marking = Marking::default();
         match &mut self.work {
             Work::One { sent, .. } => *sent = true,
             Work::Spanning(spanning) => spanning.stage = Stage::InTransaction,
@@ -269,7 +272,7 @@ impl PipelineEntry {
     /// How many replies must arrive at the same time before the command can finish.
     pub(super) fn awaited_replies(&self) -> usize {
         match &self.work {
-            Work::One { sent, .. } => usize::from(*sent),
+            Work::One { sent, .. } => usize::from(*sent && self.marking.reply.is_none()),
             Work::Spanning(spanning) => spanning.in_flight(),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.in_flight(),
             _ => 0,
@@ -350,10 +353,6 @@ impl PipelineEntry {
             {
                 spanning.stage = Stage::NeedsTransaction;
             }
-            Work::Spanning(spanning) if spanning.stage == Stage::Marked => {
-                let value = spanning.on_marked_reply(part, Some(&reply), session)?;
-                return Some(Rope::encode(value, self.protocol));
-            }
             Work::Task(task) if task.needs_transcoding() => {
                 return Some(for_protocol(reply, self.protocol));
             }
@@ -426,7 +425,7 @@ impl PipelineEntry {
 
 /// Converts a reply to the client's protocol. Shards use RESP3 types but RESP2 nulls.
 #[inline]
-fn for_protocol(reply: Rope, protocol: Protocol) -> Rope {
+pub(super) fn for_protocol(reply: Rope, protocol: Protocol) -> Rope {
     let may_differ = match reply.start() {
         [b'$', b'-', ..] => protocol == Protocol::Resp3,
         [b'$' | b'+' | b'-' | b':', ..] => false,

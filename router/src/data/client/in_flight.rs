@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use ring::Point;
 
+use super::round::Round;
+
 /// With this many keys in flight, every later command waits.
 const MAX_KEYS: usize = 4_096;
 
@@ -39,9 +41,11 @@ pub(crate) struct InFlight {
     count: usize,
     /// `None` unless the requests were pipelined.
     traits: Option<Traits>,
+    /// Set if the requests are reads with marks.
+    pub(super) round: Option<Round>,
     /// The points of the keys of multi-key requests, and whether each may be written.
     keys: BTreeMap<Point, bool>,
-    /// Whether the reply to a strict read was dropped, so that the reads behind it are repeated too.
+    /// Whether a read has lost its reply for lack of memory, and the later ones must follow it.
     pub(super) has_dropped_read: bool,
     on_read_connections: bool,
     /// Whether the client has ever sent a write over a read connection.
@@ -55,6 +59,12 @@ impl InFlight {
 
     pub(crate) fn add(&mut self) {
         self.count += 1;
+    }
+
+    /// The round that a read joins, which must be sent next.
+    #[inline]
+    pub(crate) fn join_round(&mut self) -> &mut Round {
+        self.round.get_or_insert_default()
     }
 
     /// Records a key of a multi-key request, until nothing is in flight.

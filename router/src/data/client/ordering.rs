@@ -6,15 +6,17 @@
 use std::ops::RangeInclusive;
 
 use planted::Bug;
-use resp::commands::{COMMANDS, Id, Kind};
+use resp::commands::{COMMANDS, CommandSpec, Id, Kind};
 use resp::redis::mentions_publish;
-use ring::Point;
+use ring::{ClusterVersion, Feature, Point};
+use router_protocol::marked;
 
 use super::entry::{PipelineEntry, Scope, Work};
 use super::halt::Halt;
 use super::in_flight::{InFlight, Traits};
 use super::pipeline::Pipeline;
 use super::routing::Routing;
+use crate::commands::marked_read::MAX_KEYS;
 use crate::commands::spanning::Stage;
 
 /// After this many refusals for a lock, a command queues for it as a transaction.
@@ -62,6 +64,8 @@ pub(crate) enum Start {
     /// The same, but later commands wait for its reply.
     Exclusive,
     Task,
+    /// As a read with marks. Later reads may join its round.
+    Marked,
     /// In the transaction service, as the first of a run.
     Transaction(Run),
 }
@@ -69,6 +73,9 @@ pub(crate) enum Start {
 /// What a decision depends on, besides the client's own commands.
 pub(crate) struct Conditions<'a, F> {
     pub(crate) routing: &'a Routing,
+    pub(crate) version: ClusterVersion,
+    /// False while reads with marks keep failing.
+    pub(crate) tries_marks: bool,
     /// Tells whether this thread's transactions hold a key.
     pub(crate) is_held: F,
 }
@@ -83,25 +90,41 @@ pub(crate) fn decide(
 ) -> Decision {
     let Some(entry) = pipeline.get(position) else { return Decision::Skip };
     if !entry.has_unsent_parts() {
-        return if entry.is_exclusive() { Decision::Wait } else { Decision::Skip };
+        let runs_alone = entry.is_exclusive() && !entry.marking.is_in_round;
+        return if runs_alone { Decision::Wait } else { Decision::Skip };
     }
     if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
         return Decision::Reserve(n_bytes);
+    }
+    let allows_runs = || conditions.version.allows(Feature::MarkedRuns);
+    if in_flight.round.is_some() {
+        let may_join = allows_runs() && entry.may_be_marked(&conditions.is_held);
+        return if may_join { Decision::Start(Start::Marked) } else { Decision::Wait };
     }
     let needs_transaction = entry.needs_transaction(conditions.routing, &conditions.is_held);
     if in_flight.count() > 0 {
         let may_follow = !needs_transaction && !entry.is_exclusive() && entry.may_follow(in_flight);
         return if may_follow { Decision::Start(Start::Pipelined) } else { Decision::Wait };
     }
+    if entry.marking.is_repeat() && entry.may_be_marked(&conditions.is_held) {
+        return Decision::Start(Start::Marked);
+    }
     // A command that has waited may have come back from a transaction, so it goes to its shard.
     let may_start_run = position + 1 < pipeline.len()
-        && entry.wait.is_none()
+        && (entry.wait.is_none() || entry.marking.is_repeat())
         && entry.is_ordered()
         && entry.may_join_transaction(conditions.routing);
     if needs_transaction || may_start_run {
-        let run = run_from(pipeline, position, conditions);
-        if needs_transaction || *run.end() > position {
-            return Decision::Start(Start::Transaction(run));
+        let (run, only_reads) = run_from(pipeline, position, conditions);
+        let is_single = *run.end() == position;
+        if needs_transaction || !is_single {
+            let is_split = is_single && matches!(entry.work, Work::Spanning(_));
+            let has_marks = only_reads && conditions.tries_marks && (is_split || allows_runs());
+            return Decision::Start(if has_marks {
+                Start::Marked
+            } else {
+                Start::Transaction(run)
+            });
         }
     }
     Decision::Start(match entry.work {
@@ -113,31 +136,35 @@ pub(crate) fn decide(
 }
 
 /// Finds the run that starts at `first`. It ends with the last command that needs a transaction, or
-/// that could not follow the others to their shard.
+/// that could not follow the others to their shard. Also returns whether all its commands may be
+/// read with marks.
 fn run_from(
     pipeline: &Pipeline,
     first: usize,
-    Conditions { routing, is_held }: &Conditions<impl Fn(Point) -> bool>,
-) -> Run {
+    Conditions { routing, is_held, .. }: &Conditions<impl Fn(Point) -> bool>,
+) -> (Run, bool) {
     let (mut last, mut n_plain) = (first, 0);
     let mut common_slot = pipeline.get(first).and_then(PipelineEntry::slot);
+    let mut are_reads = pipeline.get(first).is_some_and(|entry| entry.may_be_marked(is_held));
+    let mut only_reads = are_reads;
     for (position, entry) in pipeline.behind(first) {
         if matches!(entry.work, Work::Done(_)) {
             continue;
         }
         common_slot = common_slot.filter(|slot| last == first && entry.slot() == Some(*slot));
+        are_reads = are_reads && entry.may_be_marked(is_held);
         let may_join = entry.may_join_transaction(routing);
         if may_join && common_slot.is_none() && entry.is_ordered()
             || entry.needs_transaction(routing, is_held)
         {
-            (last, n_plain) = (position, 0);
+            (last, n_plain, only_reads) = (position, 0, are_reads);
         } else if may_join && n_plain < MAX_PLAIN_COMMANDS {
             n_plain += 1;
         } else {
             break;
         }
     }
-    first..=last
+    (first..=last, only_reads)
 }
 
 impl PipelineEntry {
@@ -197,9 +224,33 @@ impl PipelineEntry {
         should_join && self.may_join_transaction(routing)
     }
 
+    #[inline]
+    fn spec(&self) -> Option<&'static CommandSpec> {
+        COMMANDS.get(self.timing.command? as usize)
+    }
+
+    /// Whether this is a read that a round with marks is likely to answer.
+    #[inline]
+    fn may_be_marked(&self, is_held: impl Fn(Point) -> bool) -> bool {
+        let Some(spec) = self.spec().filter(|_| self.marking.has_rounds_left()) else {
+            return false;
+        };
+        let may_be_split = |n_keys| marked::may_be_split(spec.id) && n_keys <= MAX_KEYS;
+        match &self.work {
+            Work::One { point, .. } => marked::is_allowed(spec) && !is_held(*point),
+            Work::Gather(gather) => gather.is_atomic() && may_be_split(gather.unsent().len()),
+            Work::Spanning(spanning) => {
+                spanning.stage == Stage::New
+                    && spanning.too_large.is_none()
+                    && spanning.request.commands().iter().all(|it| may_be_split(it.len() - 1))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a transaction can run this plain command just as its shard would.
     fn may_join_transaction(&self, routing: &Routing) -> bool {
-        let Some(spec) = self.timing.command.and_then(|id| COMMANDS.get(id as usize)) else {
+        let Some(spec) = self.spec() else {
             return false;
         };
         // Only a shard can list a colocated database, or knows versions and access times.

@@ -34,6 +34,7 @@ impl ClientState {
         match outcome {
             RequestOutcome::Reply(reply)
                 if self.in_flight.has_dropped_read
+                    && self.in_flight.round.is_none()
                     && self.pipeline.entry(position).is_some_and(|it| !it.writes()) =>
             {
                 // It has overtaken a dropped read. Only reads are in flight behind one.
@@ -128,13 +129,15 @@ impl ClientState {
         {
             *bytes = Bytes::copy_from_slice(bytes);
         }
+        if self.in_flight.round.is_some() {
+            return self.hold_reply(position, part, reply);
+        }
         let Some(entry) = self.pipeline.entry(position) else { return };
         if entry.is_cached_script() && entry.is_at_shard(&self.routing) {
             self.has_untracked_reply = true;
         }
         let writes = entry.writes();
-        let is_kept = (matches!(entry.work, Work::Gather(_) | Work::Walk(_))
-            || entry.is_marked_read())
+        let is_kept = matches!(entry.work, Work::Gather(_) | Work::Walk(_))
             && reply.n_bytes() > SHORT_REPLY_BYTES;
         let kept_bytes = if is_kept {
             reply.pieces().iter().map(|piece| piece.len() + entry.tree_bytes(piece)).sum()
@@ -155,9 +158,6 @@ impl ClientState {
                 if has_escaped {
                     history.borrow_mut().record_escape(script);
                 }
-            }
-            (Work::Spanning(spanning), Some(_)) if spanning.stage == Stage::Marked => {
-                self.thread.counters.transactions.reads.add(1);
             }
             (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {
                 if let Some(waiter) = &mut self.waiter {
@@ -183,8 +183,8 @@ impl ClientState {
             return self.requeue(position, part, WaitReason::Memory);
         }
         entry.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
-        self.in_flight.has_dropped_read |=
-            entry.order == Order::Strict && matches!(entry.work, Work::One { .. });
+        self.in_flight.has_dropped_read |= entry.marking.is_in_round
+            || entry.order == Order::Strict && matches!(entry.work, Work::One { .. });
         self.requeue(position, part, WaitReason::Memory);
     }
 

@@ -11,6 +11,7 @@ use router_protocol::RequestContext;
 
 use super::entry::{PipelineEntry, Timing, Work};
 use super::ordering::Order;
+use super::round::Marking;
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
 
@@ -133,6 +134,13 @@ impl Pipeline {
         }
     }
 
+    /// Takes the reply that the first command holds, and whether its keys may have changed.
+    #[inline]
+    pub(super) fn take_held_reply(&mut self) -> Option<(Rope, bool)> {
+        let marking = &mut self.entries.front_mut()?.marking;
+        Some((marking.reply.take()?, marking.has_changed))
+    }
+
     /// Keeps messages from overtaking the reply at this position.
     pub(crate) fn hold_messages_behind(&mut self, position: usize) {
         self.messages_behind = Some(self.sequence_of(position));
@@ -209,6 +217,7 @@ impl Pipeline {
             timing,
             drops_reply: false,
             order: Order::Bulk,
+            marking: Marking::default(),
             if_lost: None,
             selects: None,
             wait: None,

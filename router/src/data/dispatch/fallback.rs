@@ -3,7 +3,7 @@
 use runner::Request;
 
 use super::DispatchContext;
-use super::send::{SendResult, Sender};
+use super::send::SendResult;
 use super::spanning::request_of;
 use super::transaction::split;
 use crate::data::client::{ClientState, Work};
@@ -54,11 +54,7 @@ impl ClientState {
         request: &Request,
         ctx: &DispatchContext,
     ) -> bool {
-        if self.read_with_marks(position, ctx) {
-            return true;
-        }
-        let sequence = self.pipeline.sequence_of(position);
-        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
-        self.pipeline.entry(position).is_some_and(|entry| sender.offer_to_shard(entry, request))
+        let Some((mut sender, entry)) = self.sender(position, ctx) else { return false };
+        sender.offer_to_shard(entry, request) || self.send_marked_parts(position, ctx)
     }
 }

@@ -1,63 +1,86 @@
-//! Shell. Sends an MGET or EXISTS across shards without locks, if that is likely to succeed.
+//! Shell. Sends reads with marks, which keep their order across shards without locks.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use resp::commands::lookup;
 use ring::KeyHash;
 use router_protocol::{Header, marked};
 
 use super::DispatchContext;
-use super::send::{Groups, Sender};
-use crate::commands::marked_read::{MAX_KEYS, MarkedRead};
+use super::send::{Groups, SendResult, Sender};
+use crate::commands::marked_read::MarkedRead;
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::spanning::Stage;
 use crate::data::client::{ClientState, Work};
 use crate::data::worker::ResolvedOwner;
+use crate::routing::wait_reason::WaitReason;
 
 impl ClientState {
-    /// Sends the first or second round of the read at this position. Nothing is in flight. Returns
-    /// false if the command must run in another way.
-    pub(super) fn read_with_marks(&mut self, position: usize, ctx: &DispatchContext) -> bool {
-        let Some(entry) = self.pipeline.entry(position) else { return false };
-        let Work::Spanning(spanning) = &mut entry.work else { return false };
-        let Some(earlier) = spanning.read.take() else {
-            return spanning.stage == Stage::New && self.send_marked(position, false, ctx);
-        };
-        let kept_bytes = entry.partial_bytes;
-        self.pipeline.resize_partial(position, kept_bytes, 0);
-        if earlier.may_repeat() && self.send_marked(position, true, ctx) {
-            self.thread.counters.transactions.read_repeats.add(1);
-            return true;
+    /// Sends the read at this position. Only reads with marks are in flight.
+    #[inline]
+    pub(super) fn start_marked(
+        &mut self,
+        position: usize,
+        ctx: &DispatchContext,
+    ) -> Result<SendResult, WaitReason> {
+        let (trust_table, is_first) = (self.retry.trusts_table(), self.in_flight.count() == 0);
+        let Some((sender, entry)) = self.sender(position, ctx) else { return Ok(SendResult::Sent) };
+        if is_first && entry.marking.is_repeat() {
+            ctx.worker.thread.counters.transactions.read_repeats.add(1);
         }
-        self.thread.counters.transactions.read_fallbacks.add(1);
-        ctx.worker.transactions.marks.borrow_mut().record_fallback();
-        false
+        match entry.work {
+            Work::One { .. } => {
+                return sender.send_marked(entry, trust_table).map(|()| SendResult::Sent);
+            }
+            Work::Gather(_) => entry.widen(None),
+            _ => {}
+        }
+        if self.send_marked_parts(position, ctx) {
+            return Ok(SendResult::Sent);
+        }
+        if let Some(Work::Spanning(spanning)) = self.pipeline.entry(position).map(|it| &mut it.work)
+        {
+            spanning.stage = Stage::NeedsTransaction;
+        }
+        Ok(SendResult::Advanced)
     }
 
-    /// Sends all parts of a round, or none. No reply can arrive meanwhile, so every mark is older
-    /// than every request.
-    fn send_marked(&mut self, position: usize, is_repeat: bool, ctx: &DispatchContext) -> bool {
+    /// Records that a transaction starts with the command at this position, which may be a read.
+    pub(super) fn record_unmarked(&mut self, position: usize, ctx: &DispatchContext) {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        let marks = &mut *ctx.worker.thread.marks.borrow_mut();
+        if entry.marking.is_repeat() {
+            self.thread.counters.transactions.read_fallbacks.add(1);
+            marks.record_fallback();
+        } else if !entry.writes() {
+            marks.record_skip();
+        }
+    }
+
+    /// Sends all parts of an MGET or EXISTS, or none. No reply can arrive meanwhile, so every mark
+    /// is older than every request. Returns false if the command must run in another way.
+    pub(super) fn send_marked_parts(&mut self, position: usize, ctx: &DispatchContext) -> bool {
         let sequence = self.pipeline.sequence_of(position);
         let Some(entry) = self.pipeline.entry(position) else { return false };
         let header = Header {
-            is_independent: true,
+            is_independent: self.in_flight.count() == 0,
             is_alone: true,
-            is_repeat,
+            is_repeat: entry.marking.is_counted,
             ..Header::new(entry.context)
         };
         let hash = self.routing.key_hash(entry.context.database);
         let Work::Spanning(spanning) = &mut entry.work else { return false };
-        let marks = &ctx.worker.transactions.marks;
-        let is_due = |n_keys| {
-            spanning.too_large.is_some()
-                || n_keys <= MAX_KEYS && (is_repeat || marks.borrow_mut().take_turn())
-        };
-        let Some(mut gather) = gather_of(&spanning.request, hash, is_due) else { return false };
+        let marks = &ctx.worker.thread.marks;
+        if spanning.stage != Stage::New || !entry.marking.has_rounds_left() {
+            return false;
+        }
+        let Some(mut gather) = gather_of(&spanning.request, hash) else { return false };
         let for_reads = self.in_flight.choose_read_connections(false);
         let Some(groups) = group_by_shard(&mut gather, for_reads, ctx) else { return false };
-        let mut read = MarkedRead::new(gather, Rc::clone(marks), is_repeat);
+        let mut read = MarkedRead::new(gather);
+        self.in_flight.join_round();
+        entry.marking.enter_round();
         let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
         for (shard, (upstream, keys)) in groups {
             let header = header.with_mark(marks.borrow().of(shard));
@@ -71,20 +94,14 @@ impl ClientState {
     }
 }
 
-/// Prepares to split a request, if it can be read with marks and `is_due` agrees to its number of
-/// keys.
-fn gather_of(
-    request: &ClientRequest,
-    hash: KeyHash,
-    is_due: impl FnOnce(usize) -> bool,
-) -> Option<Gather> {
+/// Prepares to split a request, if its parts can be read with marks.
+fn gather_of(request: &ClientRequest, hash: KeyHash) -> Option<Gather> {
     let ClientRequest::Command(command) = request else { return None };
-    let spec = lookup(command.name()).filter(|spec| marked::is_allowed(spec.id))?;
-    is_due(command.len() - 1).then(|| Gather::new(spec, command.clone(), hash))
+    let spec = lookup(command.name()).filter(|spec| marked::may_be_split(spec.id))?;
+    Some(Gather::new(spec, command.clone(), hash))
 }
 
-/// Takes all keys, and groups them by shard. Returns `None` if one would have to wait, or if they
-/// have one owner, which needs no mark.
+/// Takes all keys, and groups them by shard. Returns `None` if one would have to wait.
 fn group_by_shard(gather: &mut Gather, for_reads: bool, ctx: &DispatchContext) -> Option<Groups> {
     let mut groups: Groups = BTreeMap::new();
     for key in gather.take_unsent() {
@@ -98,5 +115,5 @@ fn group_by_shard(gather: &mut Gather, for_reads: bool, ctx: &DispatchContext) -
         upstream.check(point, ctx.client, true).ok()?;
         keys.push(key);
     }
-    (groups.len() > 1).then_some(groups)
+    Some(groups)
 }

@@ -69,6 +69,8 @@ impl ClientState {
             widen_if_scattered(entry, ctx.worker);
             let conditions = Conditions {
                 routing: &self.routing,
+                version: self.thread.version.get(),
+                tries_marks: ctx.worker.thread.marks.borrow().are_due(),
                 is_held: |point| ctx.worker.transactions.is_queued(point),
             };
             let result = match decide(&self.pipeline, position, &self.in_flight, &conditions) {
@@ -99,6 +101,7 @@ impl ClientState {
                 })
             }
             Start::Exclusive => self.send(position, ctx).map(|()| SendResult::Stalled),
+            Start::Marked => self.start_marked(position, ctx),
             Start::Task => self.start_task(position, ctx),
             Start::Transaction(run) => self.start_run(run, ctx),
         };
@@ -119,7 +122,7 @@ impl ClientState {
 
     /// The command at this position, and a sender for it.
     #[inline]
-    fn sender<'a>(
+    pub(super) fn sender<'a>(
         &'a mut self,
         position: usize,
         ctx: &'a DispatchContext,
@@ -273,10 +276,7 @@ impl ClientState {
             return Ok(result);
         }
         let is_single = run.start() == run.end();
-        // The requests of a longer run share two rounds, instead of taking one each.
-        if is_single && self.read_with_marks(*run.start(), ctx) {
-            return Ok(SendResult::Stalled);
-        }
+        self.record_unmarked(*run.start(), ctx);
         for position in run {
             let sequence = self.pipeline.sequence_of(position);
             let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);

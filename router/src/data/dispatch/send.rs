@@ -123,6 +123,32 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
+    /// Sends a read for one shard as a part of the round with marks.
+    #[inline]
+    pub(super) fn send_marked(
+        mut self,
+        entry: &mut PipelineEntry,
+        trust_table: bool,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = self.ctx;
+        let mut header = self.header(entry);
+        let Work::One { frame, point, scope, sent, .. } = &mut entry.work else { return Ok(()) };
+        let ResolvedOwner { shard, upstream, .. } = worker.owner(*point, trust_table)?;
+        let upstream = upstream.connection_for(self.in_flight.choose_read_connections(false));
+        upstream.check(*point, client, true)?;
+        let marks = &worker.thread.marks;
+        header.point = *point;
+        header.is_key_point = *scope == Scope::Key;
+        header.is_alone = true;
+        header.is_repeat = entry.marking.is_counted;
+        header.since = Some(marks.borrow().since(shard));
+        header.wants_mark = self.in_flight.join_round().asks(shard);
+        upstream.send(&header, frame, self.start_request(shard), false, now);
+        *sent = true;
+        entry.marking.enter_round();
+        Ok(())
+    }
+
     /// Sends keys of a multi-key command, in one request for each shard.
     fn send_keys(mut self, gather: &mut Gather, groups: Groups, mut header: Header) {
         header.is_independent = self.in_flight.count() == 0;

@@ -166,6 +166,9 @@ impl Queue {
         now: Instant,
     ) {
         self.push_prefix(&header.encode());
+        if let Some(suffix) = header.suffix() {
+            self.push_prefix(&suffix);
+        }
         self.push(frame, destination, writes, now);
     }
 

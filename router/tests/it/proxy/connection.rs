@@ -133,7 +133,9 @@ impl Connection<'_> {
             encode::bulk(&mut self.to_router, &u64::MAX.to_be_bytes());
         } else {
             if let Some(header) = header {
-                let _ = self.shard.write_all(&header.encode()).await;
+                let encoded =
+                    header.encode().into_iter().chain(header.suffix().into_iter().flatten());
+                let _ = self.shard.write_all(&Vec::from_iter(encoded)).await;
             }
             let reply = self.forward(sent).await?;
             self.record(spec.id, command, text, &reply);

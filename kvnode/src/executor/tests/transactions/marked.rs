@@ -1,5 +1,7 @@
 //! Pure. Tests when a shard vouches for its part of a read across shards.
 
+use std::num::NonZeroU64;
+
 use resp::redis::{EventClasses, Topic, TopicKind};
 use router_protocol::alone::DECLINED;
 use router_protocol::marked::{Mark, NO_MARK};
@@ -33,6 +35,21 @@ impl Fixture {
 
     pub(in crate::executor::tests) fn new_mark(&mut self) -> Mark {
         self.read_marked("EXISTS unrelated", NO_MARK).0
+    }
+
+    /// Sends a whole read. Returns the verdict of its notice, if it has one, and its result.
+    fn read_since(&mut self, line: &str, mark: Mark, wants_mark: bool) -> String {
+        let since = NonZeroU64::new(mark.try_into().unwrap());
+        let plain = Header::new(RequestContext::anonymous(0));
+        self.router.header = Some(Header { is_alone: true, since, wants_mark, ..plain });
+        let reply = reply_of(self.run_as_router(line)).0;
+        self.router.header = None;
+        match &reply {
+            Reply::Array(fields) if let [Reply::Simple(verdict), _, result] = &fields[..] => {
+                format!("{verdict} {}", show(result))
+            }
+            plain => show(plain),
+        }
     }
 
     fn declines(&mut self, line: &str, mark: Mark) -> bool {
@@ -100,14 +117,13 @@ fn every_change_to_a_key_outdates_earlier_marks() {
 fn a_key_that_has_expired_by_a_faster_clock_gets_no_result() {
     let mut shard = shard();
     shard.call("SET a 1 PX 1000");
-    shard.call("HSET h early 1 late 2");
-    shard.call("HPEXPIRE h 950 FIELDS 1 early");
-    shard.call("HPEXPIRE h 1000 FIELDS 1 late");
+    shard.call("HSET h early 1 lasting 2");
+    shard.call("HPEXPIRE h 1000 FIELDS 1 early");
     let mark = shard.new_mark();
     shard.time.advance(899);
     assert_eq!(shard.read_marked("EXISTS a h", mark).1, "2");
     shard.time.advance(1);
-    for line in ["MGET a", "EXISTS a", "EXISTS h"] {
+    for line in ["MGET a", "EXISTS a", "EXISTS h", "HLEN h"] {
         assert_eq!(shard.read_marked(line, mark).1, OUTDATED, "{line}");
     }
     assert_eq!(shard.read_marked("EXISTS b", mark).1, "0");
@@ -184,4 +200,18 @@ fn other_commands_cannot_be_marked() {
         show(&reply_of(shard.send_marked("SET a 1", NO_MARK, false)).0).starts_with("ERR only")
     );
     assert_eq!(shard.call("GET a"), "(nil)");
+}
+
+#[test]
+fn a_whole_read_gets_its_plain_reply_unless_there_is_news() {
+    let mut shard = shard();
+    shard.call("SET a 1");
+    let mark = shard.new_mark();
+    assert_eq!(shard.read_since("STRLEN a", mark, true), "1");
+    shard.call("SET b 22");
+    assert_eq!(shard.read_since("STRLEN a", mark, false), "1");
+    assert_eq!(shard.read_since("STRLEN a", mark, true), "CURRENT 1");
+    assert_eq!(shard.read_since("STRLEN b", mark, false), "CHANGED 2");
+    let error = shard.read_since("LLEN b", mark, false);
+    assert!(error.starts_with("CHANGED") && error.contains("WRONGTYPE"), "{error}");
 }

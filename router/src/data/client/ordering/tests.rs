@@ -45,6 +45,7 @@ fn plan(line: &str) -> (Id, Work) {
 struct Client {
     pipeline: Pipeline,
     in_flight: InFlight,
+    version: ClusterVersion,
 }
 
 impl Client {
@@ -56,12 +57,14 @@ impl Client {
             pipeline.push(Protocol::Resp2, RequestContext::anonymous(0), 0, work, timing);
             pipeline.entry(position).unwrap().order = order;
         }
-        Self { pipeline, in_flight: InFlight::default() }
+        Self { pipeline, in_flight: InFlight::default(), version: ClusterVersion::NEWEST }
     }
 
     fn decide(&self, position: usize) -> Decision {
         let conditions = Conditions {
             routing: &Routing::new(0, HASH),
+            version: self.version,
+            tries_marks: true,
             is_held: |point| point == HASH.point(HELD),
         };
         decide(&self.pipeline, position, &self.in_flight, &conditions)
@@ -102,11 +105,18 @@ impl Client {
         } else {
             entry.enter_transaction();
         }
+        if *start == Start::Marked {
+            self.in_flight.join_round();
+            entry.marking.enter_round();
+        }
         self.pipeline.sequence_of(position).try_into().ok()
     }
 
     fn complete(&mut self, sequence: usize) {
         self.in_flight.remove();
+        if self.in_flight.count() == 0 {
+            self.in_flight.round = None;
+        }
         let position = self.pipeline.position_of(sequence as u64);
         self.pipeline.complete(position, Bytes::new().into(), &mut Output::default());
     }
@@ -136,6 +146,14 @@ fn commands_are_pipelined_only_if_their_shards_keep_the_order() {
         (Strict, "SET held 1", "run1"),
         (Strict, "SET {t}a 1;EVAL s 1 {t}b;GET {t}c", "pipelined pipelined pipelined"),
         (Strict, "SET a 1;GET a;GET b", "run3"),
+        (Strict, "GET a;MGET a b;HGET c f", "marked marked marked"),
+        (Strict, "GET {t}a;GET {t}b", "pipelined pipelined"),
+        (Strict, "GET a;GET b;SET c 1", "run3"),
+        (Strict, "GET a;GET held", "run2"),
+        (Strict, "GET a;SUNION a b", "run2"),
+        (Strict, "GET a;EVAL_RO s 1 b", "run2"),
+        (Strict, "GET a;GET b;OBJECT FREQ b", "marked marked | pipelined"),
+        (PerKey, "MGET a b;GET a;SET a 1", "marked marked | pipelined"),
         (Strict, "MSET a 1 b 1;GET a", "run2"),
         (Strict, "SET a 1;SET b 1;FLUSHDB;SET a 1", "run2 | exclusive | pipelined"),
         (Strict, "SET a 1;OBJECT FREQ a;OBJECT FREQ b", "pipelined pipelined | pipelined"),
@@ -153,6 +171,23 @@ fn commands_are_pipelined_only_if_their_shards_keep_the_order() {
     ] {
         let client = Client::new(order, &Vec::from_iter(lines.split(';')));
         assert_eq!(client.rounds(), expected, "{order:?}: {lines}");
+    }
+}
+
+#[test]
+fn until_the_upgrade_is_finalized_only_a_lone_read_across_shards_has_marks() {
+    for (lines, expected) in [(&["MGET a b"][..], "marked"), (&["GET a", "GET b"], "run2")] {
+        let client = Client { version: ClusterVersion::V0_5, ..Client::new(Order::Strict, lines) };
+        assert_eq!(client.rounds(), expected, "{lines:?}");
+    }
+}
+
+#[test]
+fn reads_become_a_transaction_after_two_rounds() {
+    let mut client = Client::new(Order::Strict, &["GET a", "GET b"]);
+    for start in [Start::Marked, Start::Marked, Start::Transaction(0..=1)] {
+        assert_eq!(client.decide(0), Decision::Start(start));
+        client.pipeline.entry(0).unwrap().marking.n_rounds += 1;
     }
 }
 
@@ -209,7 +244,12 @@ fn random_pipelines_take_effect_as_if_their_commands_ran_one_by_one() {
         while !client.pipeline.is_empty() {
             if !is_stalled || pending.is_empty() {
                 let started = client.send();
-                is_stalled = started.iter().any(|(start, _)| *start != Start::Pipelined);
+                is_stalled = started
+                    .iter()
+                    .any(|(start, _)| matches!(start, Start::Transaction(_) | Start::Exclusive));
+                // A read whose keys do not change takes effect when it is sent.
+                let marked = started.iter().filter(|(start, _)| *start == Start::Marked);
+                executed.extend(marked.map(|(_, sequences)| sequences[0]));
                 pending.extend(started);
             }
             assert!(!pending.is_empty(), "seed {seed} is stuck");
@@ -218,10 +258,10 @@ fn random_pipelines_take_effect_as_if_their_commands_ran_one_by_one() {
                 !(0..*index).any(|earlier| is_kept_in_order(line(earlier), line(*index)))
             };
             let ready = Vec::from_iter((0..pending.len()).filter(is_ready));
-            let (_, sequences) = pending.remove(ready[below(ready.len())]);
+            let (start, sequences) = pending.remove(ready[below(ready.len())]);
             for sequence in sequences {
                 client.complete(sequence);
-                executed.push(sequence);
+                executed.extend((start != Start::Marked).then_some(sequence));
             }
         }
         assert_eq!(executed.len(), lines.len(), "seed {seed}");
