@@ -1,9 +1,12 @@
 //! The order of published messages and other commands in a pipeline.
 
+use ring::ClusterVersion;
 use router::PipelineOrder;
 use testkit::until;
 
 use crate::world::{World, key_in, part};
+
+// Before cluster version 0.6, a message joins no run, so the proxies show it as a command.
 
 /// A key on each of three shards. The first shard also executes every PUBLISH.
 fn three_keys() -> [String; 3] {
@@ -13,7 +16,7 @@ fn three_keys() -> [String; 3] {
 #[test]
 fn a_message_does_not_wait_for_a_later_write() {
     for mode in ["CLIENT REPLY ON", "CLIENT REPLY OFF"] {
-        let world = World::start(3);
+        let world = World::start_in(ClusterVersion::V0_5, 3, |_| {});
         let [_, fast, slow] = three_keys().map(|key| format!("INCR {key}"));
         let mut client = world.client();
         world.shards[2].hold(true);
@@ -26,7 +29,7 @@ fn a_message_does_not_wait_for_a_later_write() {
 
 #[test]
 fn a_message_waits_for_a_write_that_follows_a_handoff() {
-    let world = World::start(3);
+    let world = World::start_in(ClusterVersion::V0_5, 3, |_| {});
     let [_, moving, other] = three_keys().map(|key| format!("INCR {key}"));
     let mut client = world.client();
     let source = world.shards[1].clone();
@@ -46,10 +49,52 @@ fn no_command_passes_a_message() {
         (PipelineOrder::PerKey, format!("MULTI;INCR {near};PUBLISH c 2;EXEC")),
         (PipelineOrder::Strict, format!("INCR {near}")),
     ] {
-        let world = World::start_with(3, |config| config.options.pipeline_order = order);
+        let world = World::start_in(ClusterVersion::V0_5, 3, |config| {
+            config.options.pipeline_order = order;
+        });
         let mut client = world.client();
         client.send_all(format!("INCR {far};PUBLISH c 1;{later}").split(';'));
         client.expect(["1", "0"]);
         assert_eq!(world.shards[0].executed()[0], "PUBLISH c 1", "{later}");
     }
+}
+
+#[test]
+fn messages_share_the_commits_of_their_pipeline_at_the_shard_that_orders_them() {
+    const ROUNDS: usize = 100;
+    let world = World::start(3);
+    let [_, one, other] = three_keys();
+    let mut client = world.client();
+    let round = [format!("INCR {one}"), "PUBLISH c x".to_owned(), format!("INCR {other}")];
+    // A key that is locked this often without a write would usually be locked in shared mode.
+    for first in (0..ROUNDS).step_by(2) {
+        client.send_all(round.iter().cycle().take(6));
+        let [first, second] = [first + 1, first + 2].map(|count| count.to_string());
+        client.expect([&first, "0", &first, &second, "0", &second]);
+    }
+    let n_commits = |index: usize| {
+        world.shards[index].executed().iter().filter(|it| it.ends_with("COMMIT")).count()
+    };
+    assert_eq!([0, 1, 2].map(n_commits), [ROUNDS / 2, 0, 0]);
+}
+
+#[test]
+fn a_subscriber_gets_the_messages_of_a_pipeline_in_order_and_after_its_earlier_writes() {
+    const N_MESSAGES: usize = 2_000;
+    let world = World::start(3);
+    world.bypass_proxies();
+    let keys = three_keys();
+    let [mut subscriber, mut publisher, mut reader] = [(); 3].map(|()| world.client());
+    subscriber.call("SUBSCRIBE c");
+    let key = |number: usize| &keys[number / 300 % 3];
+    let round = |number| [format!("SET {} {number}", key(number)), format!("PUBLISH c {number}")];
+    publisher.send_all((0..N_MESSAGES).flat_map(round));
+    for number in 0..N_MESSAGES {
+        subscriber.expect([format!("[message c {number}]")]);
+        if number % 100 == 0 {
+            let stored = reader.call(&format!("GET {}", key(number)));
+            assert!(stored.parse::<usize>().is_ok_and(|it| it >= number), "{number}: {stored}");
+        }
+    }
+    publisher.expect(["OK", "1"].repeat(N_MESSAGES));
 }

@@ -14,13 +14,16 @@ use resp::redis::{
     parse_database, parse_sha, script_digest,
 };
 use ring::KeyHash;
-use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
+use router_protocol::{MARKER_DATABASE, RequestContext};
 use store::RecordKey;
 
 use crate::call::{Call, INVALID, collect_keys};
 use crate::libraries::LibrarySource;
 use crate::limits::Limits;
+
+/// A hash tag of the first slot of the ring, whose owner executes every plain PUBLISH.
+const FIRST_SLOT_TAG: &str = "{20412333}";
 
 /// What a client has sent. Its role must have been checked, the first EVALSHA of each script
 /// replaced with EVAL, and FCALL [bound](Catalog::bind).
@@ -133,6 +136,11 @@ impl Request {
             }
             let start = self.keys.len();
             collect_keys(command, spec, hash, &mut self.keys)?;
+            if spec.id == Id::Publish && matches!(self.body, Body::Command(_)) {
+                let name = format!("{FIRST_SLOT_TAG}{}", self.context.client);
+                let hash = KeyHash { database: MARKER_DATABASE, ..hash };
+                self.keys.push(RecordKey::of(hash, name.as_bytes()));
+            }
             self.specs.push((spec, start..self.keys.len()));
         }
         if self.specs.iter().any(|(spec, _)| spec.id == Id::EvalSha) {
@@ -255,6 +263,14 @@ impl Request {
         let name = FunctionReference::of(script).map_or(&[][..], |reference| reference.name);
         let library = self.catalog.as_ref().and_then(|catalog| catalog.library_of(name));
         library.and_then(|library| library.function(name)).is_some_and(|it| it.is_read_only())
+    }
+
+    /// If the request is a plain PUBLISH, its only key, which is never written. The request must
+    /// commit at the owner of that key, because that shard gives all such messages their order.
+    pub fn message_key(&self) -> Option<&RecordKey> {
+        let is_message = matches!(self.body, Body::Command(_))
+            && self.specs.first().is_some_and(|(spec, _)| spec.id == Id::Publish);
+        self.keys.first().filter(|_| is_message)
     }
 
     /// Whether the request is or contains a script.

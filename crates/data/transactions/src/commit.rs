@@ -83,10 +83,22 @@ pub struct Commit<S, E> {
 impl<S: Clone + PartialEq, E> Commit<S, E> {
     /// Commits an attempt that holds all its locks. Every shard that has given it a ticket needs a
     /// part, and `messages` need at least one.
-    pub fn new(mut parts: Vec<Part<S>>, messages: Vec<PubSubCommand>, origins: Origins) -> Self {
+    pub fn new(parts: Vec<Part<S>>, messages: Vec<PubSubCommand>, origins: Origins) -> Self {
+        Self::with_home(None, parts, messages, origins)
+    }
+
+    /// Like [`Self::new`], but `at_home` may be one more part, whose shard then commits and
+    /// publishes. If it has no writes, it needs an exclusive lock in the first slot of the ring.
+    pub fn with_home(
+        at_home: Option<Part<S>>,
+        mut parts: Vec<Part<S>>,
+        messages: Vec<PubSubCommand>,
+        origins: Origins,
+    ) -> Self {
         // The home shard stores its writes once instead of twice, so it should have the most.
         parts.sort_by_cached_key(|part| part.writes.iter().map(write_bytes).sum::<usize>());
-        let at_home = parts.pop_if(|part| !part.writes.is_empty() || !messages.is_empty());
+        let at_home = at_home
+            .or_else(|| parts.pop_if(|part| !part.writes.is_empty() || !messages.is_empty()));
         if planted::is(Bug::ReadsNotConfirmed) {
             parts.retain(|part| !part.writes.is_empty());
         }

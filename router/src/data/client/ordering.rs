@@ -113,7 +113,7 @@ pub(crate) fn decide(
     let may_start_run = position + 1 < pipeline.len()
         && (entry.wait.is_none() || entry.marking.is_repeat())
         && entry.is_ordered()
-        && entry.may_join_transaction(conditions.routing);
+        && entry.may_join_run(conditions);
     if needs_transaction || may_start_run {
         let (run, only_reads) = run_from(pipeline, position, conditions);
         let is_single = *run.end() == position;
@@ -141,8 +141,9 @@ pub(crate) fn decide(
 fn run_from(
     pipeline: &Pipeline,
     first: usize,
-    Conditions { routing, is_held, .. }: &Conditions<impl Fn(Point) -> bool>,
+    conditions: &Conditions<impl Fn(Point) -> bool>,
 ) -> (Run, bool) {
+    let Conditions { routing, is_held, .. } = conditions;
     let (mut last, mut n_plain) = (first, 0);
     let mut common_slot = pipeline.get(first).and_then(PipelineEntry::slot);
     let mut are_reads = pipeline.get(first).is_some_and(|entry| entry.may_be_marked(is_held));
@@ -153,7 +154,7 @@ fn run_from(
         }
         common_slot = common_slot.filter(|slot| last == first && entry.slot() == Some(*slot));
         are_reads = are_reads && entry.may_be_marked(is_held);
-        let may_join = entry.may_join_transaction(routing);
+        let may_join = entry.may_join_run(conditions);
         if may_join && common_slot.is_none() && entry.is_ordered()
             || entry.needs_transaction(routing, is_held)
         {
@@ -246,6 +247,16 @@ impl PipelineEntry {
             }
             _ => false,
         }
+    }
+
+    /// Whether the command may share a transaction with its neighbors. A router of release 0.5.0,
+    /// as their nominee, would publish a message on any shard.
+    #[inline]
+    fn may_join_run<F>(&self, conditions: &Conditions<F>) -> bool {
+        if self.timing.command == Some(Id::Publish) {
+            return self.len <= MAX_JOINING_BYTES && conditions.version.allows(Feature::Units);
+        }
+        self.may_join_transaction(conditions.routing)
     }
 
     /// Whether a transaction can run this plain command just as its shard would.

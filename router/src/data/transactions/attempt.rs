@@ -240,7 +240,9 @@ impl<'a> Attempt<'a> {
         }
         let frame_bytes: usize = parts.values().flat_map(|it| &it.writes).map(write_bytes).sum();
         reserve(memory, rehearsal_bytes + frame_bytes)?;
-        Ok((verdicts, Commit::new(parts.into_values().collect(), messages, origins)))
+        let message_key = self.jobs().find_map(|job| job.request.message_key());
+        let home = message_key.and_then(|key| parts.remove(&self.routes.index(key.point())?));
+        Ok((verdicts, Commit::with_home(home, parts.into_values().collect(), messages, origins)))
     }
 
     /// Gets what a rehearsal needs, which holds `held_bytes` of memory. It is `None` while it waits

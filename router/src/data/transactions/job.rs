@@ -149,6 +149,8 @@ impl Transactions {
         exclusive.clear();
         shared.clear();
         let history = &self.thread.router.write_history;
+        // The home of a commit needs an exclusive lock, even without a write.
+        let may_share = may_share && job.request.message_key().is_none();
         let declared = job.request.accesses().map(|(key, may_write)| (key.point(), may_write));
         for (point, may_write) in declared.chain(job.undeclared.iter().map(|it| (*it, true))) {
             let is_exclusive = *mode == LockMode::Exclusive

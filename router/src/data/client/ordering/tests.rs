@@ -159,6 +159,8 @@ fn commands_are_pipelined_only_if_their_shards_keep_the_order() {
         (Strict, "SET a 1;OBJECT FREQ a;OBJECT FREQ b", "pipelined pipelined | pipelined"),
         (Strict, "UNLINK a b;UNLINK c d", "pipelined | pipelined"),
         (Strict, "PUBLISH c 1;PUBLISH d 1", "pipelined pipelined"),
+        (Strict, "SET a 1;PUBLISH c 1;SET a 2;PUBLISH c 2", "run4"),
+        (PerKey, "SET a 1;PUBLISH c 1;SET a 2;PUBLISH c 2", "pipelined | run3"),
         (Strict, "SET a 1;SPUBLISH a 1;SET a 2", "pipelined | pipelined pipelined"),
         (PerKey, "SET a 1;GET b;UNLINK a b;GET c", "pipelined pipelined pipelined pipelined"),
         (PerKey, "UNLINK a b;GET b", "pipelined | pipelined"),
