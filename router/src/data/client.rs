@@ -33,6 +33,7 @@ mod connection;
 mod entry;
 mod halt;
 mod in_flight;
+mod intake;
 mod marked_replies;
 mod memory;
 mod ordering;
@@ -468,30 +469,5 @@ impl ClientState {
     /// Whether the client is stalled and has nothing in flight.
     pub(crate) fn may_retry(&self) -> bool {
         self.retry.is_stalled() && self.in_flight.count() == 0
-    }
-
-    /// Whether a limit keeps the client from accepting another command.
-    #[inline]
-    pub(crate) fn is_full(&self) -> bool {
-        self.memory.is_full(self.buffers())
-    }
-
-    /// Whether further input would have to be read ahead. A stalled client is still read a little,
-    /// to notice if it gives up.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.retry.is_stalled() && (self.waiter.is_some() || !self.connection.has_input_room())
-            || self.memory.pauses_input(self.buffers())
-    }
-
-    /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
-    /// router still reads ahead, because many clients send a whole pipeline before reading any
-    /// reply. It also reads ahead during a blocking command, to notice a disconnection.
-    pub(crate) fn may_read(&self) -> bool {
-        let may_read_ahead = || {
-            let awaits_memory = self.memory.is_waiting() && !self.connection.output.is_empty();
-            (self.buffers().has_unread_backlog() || awaits_memory || self.waiter.is_some())
-                && !self.buffers().is_read_ahead_full()
-        };
-        self.connection.is_open() && (!self.is_paused() || may_read_ahead())
     }
 }

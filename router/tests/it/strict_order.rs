@@ -89,3 +89,25 @@ fn time_is_read_after_the_earlier_commands() {
     });
     assert!(earlier.len() == 2 && earlier < later, "{earlier:?}, {later:?}");
 }
+
+#[test]
+fn the_input_that_arrives_during_a_run_forms_the_next_one() {
+    const N_COMMANDS: usize = 40;
+    let world = World::start(2);
+    let keys = two_keys();
+    let mut client = world.client();
+    world.shards[0].hold(true);
+    client.send_all(keys.iter().map(|key| format!("SET {key} 1")));
+    until("the first run is delayed", || world.shards[0].state().held > 0);
+    let value = "x".repeat(20_000);
+    client.send_all(keys.iter().cycle().take(N_COMMANDS).map(|key| format!("SET {key} {value}")));
+    let mut observer = world.client();
+    until("the router has read the input", || {
+        let info = observer.call("INFO stats");
+        let total = info.lines().find_map(|line| line.strip_prefix("total_net_input_bytes:"));
+        total.is_some_and(|it| it.trim().parse::<usize>().unwrap() > N_COMMANDS * value.len())
+    });
+    world.shards[0].hold(false);
+    client.expect(["OK"; 2 + N_COMMANDS]);
+    assert!(n_steps(&world) < N_COMMANDS, "{}", n_steps(&world));
+}
