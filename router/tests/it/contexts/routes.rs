@@ -161,15 +161,22 @@ impl<'a> Case<'a> {
             number,
             was_routed: true,
         };
-        if route == Route::Forwarded {
-            let before = case.n_forwards();
+        case.find_nominee();
+        case
+    }
+
+    /// On the forwarded route, waits until the origin forwards requests for the shared key. It
+    /// forgets a nominee two seconds after it has last heard of it.
+    fn find_nominee(&mut self) {
+        if self.route == Route::Forwarded {
+            let before = self.n_forwards();
+            // Only writers are nominated.
+            let probe = format!("EVAL_RO return 2 {} {}", self.shared, key_in(part(1, 2)));
             until("the origin knows the nominee", || {
-                // Only writers are nominated.
-                case.admin.call(&format!("EVAL_RO return 2 {} {tag}", case.shared));
-                case.n_forwards() > before
+                self.admin.call(&probe);
+                self.n_forwards() > before
             });
         }
-        case
     }
 
     fn n_forwards(&mut self) -> u64 {
@@ -203,6 +210,7 @@ impl<'a> Case<'a> {
         commands: &[&str],
         meanwhile: impl FnOnce(),
     ) -> String {
+        self.find_nominee();
         let before = self.n_forwards();
         self.send(client, commands);
         meanwhile();
