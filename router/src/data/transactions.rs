@@ -25,8 +25,7 @@ use tokio_util::task::TaskTracker;
 use transactions::Priority;
 use transactions::forwarding::{Executed, Ledger};
 
-use crate::commands::marked_read::KnownMarks;
-use crate::commands::script_history::{Behavior, Fingerprint};
+use crate::commands::script_history::Fingerprint;
 use crate::data::client::Client;
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
@@ -84,8 +83,6 @@ pub(crate) type Deliver = fn(&Destination, Completion) -> bool;
 pub(crate) struct Transactions {
     thread: Rc<Thread>,
     deliver: Deliver,
-    /// For the reads that need no transaction.
-    pub(crate) marks: Rc<RefCell<KnownMarks>>,
     scheduler: RefCell<Scheduler<Job>>,
     may_start: Notify,
     n_batches: Cell<usize>,
@@ -112,7 +109,6 @@ impl Transactions {
     pub(crate) fn new(thread: Rc<Thread>, deliver: Deliver) -> Rc<Self> {
         Rc::new(Self {
             deliver,
-            marks: Rc::default(),
             scheduler: RefCell::new(Scheduler::new()),
             may_start: Notify::new(),
             n_batches: Cell::new(0),
@@ -167,9 +163,8 @@ impl Transactions {
         let mut slots = request.keys().iter().map(|key| key.point().slot());
         let history = self.thread.script_history.borrow();
         slots.next().is_none_or(|first| slots.any(|slot| slot != first))
-            || Fingerprint::of(request.body().commands(), false).is_some_and(|script| {
-                matches!(history.behavior(script), Some(Behavior::Escaped(_)))
-            })
+            || Fingerprint::of(request.body().commands(), false)
+                .is_some_and(|script| history.has_escaped(script))
     }
 
     /// Drops a client's requests that are not running, without a completion. Returns their number.

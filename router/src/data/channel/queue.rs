@@ -13,7 +13,7 @@ use receipts::{Session, SessionId};
 use ring::{Point, RingRange};
 use router_protocol::execution::ExecutionTime;
 use router_protocol::overtaking::Answered;
-use router_protocol::{HEADER_BYTES, Header};
+use router_protocol::Header;
 use tokio::time::Instant;
 
 use crate::data::output::Output;
@@ -154,8 +154,14 @@ impl<T> Queue<T> {
         writes: bool,
         now: Instant,
     ) {
-        self.output.write(|out| out.extend_from_slice(&header.encode()));
-        self.queued_bytes += HEADER_BYTES as u64;
+        let queued_bytes = self.output.len();
+        self.output.write(|out| {
+            out.extend_from_slice(&header.encode());
+            if let Some(suffix) = header.suffix() {
+                out.extend_from_slice(&suffix);
+            }
+        });
+        self.queued_bytes += (self.output.len() - queued_bytes) as u64;
         self.push(frame, destination, writes, now);
     }
 

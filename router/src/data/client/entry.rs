@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
+use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use router_protocol::{RequestContext, alone, digests, routing_key};
 use tokio::time::Instant;
 
 use super::halt::Halt;
+use super::ordering::Order;
+use super::round::Marking;
 use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
@@ -38,12 +40,10 @@ pub(crate) struct PipelineEntry {
     pub(crate) timing: Timing,
     /// Whether CLIENT REPLY has turned off the reply.
     pub(crate) drops_reply: bool,
-    /// Whether it must take effect after all earlier commands, whatever their keys.
-    pub(crate) is_strict: bool,
+    pub(crate) order: Order,
+    pub(crate) marking: Marking,
     /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
     pub(crate) if_lost: Option<Halt>,
-    /// The high bits of the point of a command that has finished before an earlier one.
-    pub(super) ran_at: Option<u32>,
     /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
     pub(super) selects: Option<u8>,
     /// Boxed to keep entries cheap to move, since most commands never wait.
@@ -89,8 +89,6 @@ pub(crate) enum Scope {
     Slot,
     /// Any, but its shard refuses those outside its slot.
     Script(Fingerprint),
-    /// The same, for an unknown script. It runs alone, so that nothing overtakes it if it escapes.
-    Trial(Fingerprint),
 }
 
 /// What remains to be done for a command.
@@ -234,28 +232,12 @@ impl PipelineEntry {
             self.widen(None);
         }
         self.wait = None;
+        self.marking = Marking::default();
         match &mut self.work {
-            Work::One { sent, scope, .. } => {
-                *sent = true;
-                // A transaction does not tell whether the script has stayed in its slot.
-                if let Scope::Trial(script) = *scope {
-                    *scope = Scope::Script(script);
-                }
-            }
+            Work::One { sent, .. } => *sent = true,
             Work::Spanning(spanning) => spanning.stage = Stage::InTransaction,
             _ => {}
         }
-    }
-
-    /// The point of a request for one shard that may publish. Since only running a script would
-    /// tell, this looks for the word in the request.
-    pub(super) fn publishing_point(&self) -> Option<Point> {
-        let Work::One { frame, point, scope, pinned, .. } = &self.work else { return None };
-        if *scope == Scope::Key {
-            return None;
-        }
-        let is_in_script = pinned.as_ref().is_some_and(|source| source.may_publish);
-        (is_in_script || mentions_publish(frame)).then_some(*point)
     }
 
     /// How long the command may wait to be sent, given the default timeout `wait`.
@@ -290,7 +272,7 @@ impl PipelineEntry {
     /// How many replies must arrive at the same time before the command can finish.
     pub(super) fn awaited_replies(&self) -> usize {
         match &self.work {
-            Work::One { sent, .. } => usize::from(*sent),
+            Work::One { sent, .. } => usize::from(*sent && self.marking.reply.is_none()),
             Work::Spanning(spanning) => spanning.in_flight(),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.in_flight(),
             _ => 0,
@@ -371,10 +353,6 @@ impl PipelineEntry {
             {
                 spanning.stage = Stage::NeedsTransaction;
             }
-            Work::Spanning(spanning) if spanning.stage == Stage::Marked => {
-                let value = spanning.on_marked_reply(part, Some(&reply), session)?;
-                return Some(Rope::encode(value, self.protocol));
-            }
             Work::Task(task) if task.needs_transcoding() => {
                 return Some(for_protocol(reply, self.protocol));
             }
@@ -447,7 +425,7 @@ impl PipelineEntry {
 
 /// Converts a reply to the client's protocol. Shards use RESP3 types but RESP2 nulls.
 #[inline]
-fn for_protocol(reply: Rope, protocol: Protocol) -> Rope {
+pub(super) fn for_protocol(reply: Rope, protocol: Protocol) -> Rope {
     let may_differ = match reply.start() {
         [b'$', b'-', ..] => protocol == Protocol::Resp3,
         [b'$' | b'+' | b'-' | b':', ..] => false,
