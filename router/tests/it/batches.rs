@@ -22,7 +22,7 @@ fn start(configure: impl FnOnce(&mut Config)) -> World {
     })
 }
 
-fn key(shard: usize) -> String {
+pub(crate) fn key(shard: usize) -> String {
     key_in(part(shard, 3))
 }
 
@@ -35,20 +35,32 @@ fn read(one: usize, other: usize) -> String {
     format!("EVAL_RO return(redis.call('MGET',unpack(KEYS))) 2 {} {}", key(one), key(other))
 }
 
-fn count(shard: &Proxy, step: &str) -> usize {
+pub(crate) fn count(shard: &Proxy, step: &str) -> usize {
     shard.executed().iter().filter(|text| **text == format!("RINGKV.TXN {step}")).count()
 }
 
-/// Sends a command, and keeps a step from reaching the shard until the result is dropped.
-fn pause(client: &mut Client, command: &str, shard: &Proxy, step: &str) -> mpsc::Sender<()> {
+/// Keeps the next such step from reaching the shard until the second result is dropped. The first
+/// waits until the step has been sent.
+pub(crate) fn pause_next(shard: &Proxy, step: &str) -> (impl Fn() + use<>, mpsc::Sender<()>) {
     let (reach, reached) = mpsc::channel();
     let (resume, resumed) = mpsc::channel();
     shard.hook(&format!("RINGKV.TXN {step}"), move || {
         reach.send(()).expect("the test waits");
         let _ = resumed.recv();
     });
-    client.send_all([command]);
-    reached.recv_timeout(TIMEOUT).expect("the step is sent");
+    (move || reached.recv_timeout(TIMEOUT).expect("the step is sent"), resume)
+}
+
+/// Sends a command, and keeps a step from reaching the shard until the result is dropped.
+pub(crate) fn pause(
+    client: &mut Client,
+    command: &str,
+    shard: &Proxy,
+    step: &str,
+) -> mpsc::Sender<()> {
+    let (wait, resume) = pause_next(shard, step);
+    client.send_all(command.lines());
+    wait();
     resume
 }
 
@@ -60,7 +72,7 @@ fn submit(world: &World, command: &str) -> Client {
     client
 }
 
-fn client_of_another_router(world: &World) -> (Router, Client) {
+pub(crate) fn client_of_another_router(world: &World) -> (Router, Client) {
     let router = Router::start(world.config.clone()).expect("a router");
     let client = Client::connect(router.resp_address.port());
     (router, client)

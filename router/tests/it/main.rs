@@ -47,4 +47,5 @@ mod strict_order;
 mod tls;
 mod tracking;
 mod transactions;
+mod units;
 mod walks;

@@ -154,7 +154,7 @@ fn a_delayed_transaction_tries_again_if_its_locks_lapse_while_a_shard_stalls() {
         });
     }
     let mut client = world.client();
-    assert_eq!(client.call(&format!("MSET {near} 1 {far} 2")), "OK");
+    assert_eq!(client.call(&format!("MSETEX 2 {near} 1 {far} 2")), "1");
     assert_eq!(client.call(&format!("MGET {near} {far}")), "[1 2]");
     assert!(count(&world, "RINGKV.TXN COMMIT") > 1, "the first commit was revoked");
 }

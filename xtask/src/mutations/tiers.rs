@@ -1,5 +1,7 @@
 //! Pure. Maps each planted bug to the tests and invariants that must catch it.
 
+mod units;
+
 use std::fmt;
 
 use planted::Bug;
@@ -52,7 +54,8 @@ impl fmt::Display for Check {
 
 /// Returns the checks that must all catch the bug.
 pub(crate) fn required_checks(bug: Bug) -> &'static [Check] {
-    CHECKS.iter().find(|(bugs, _)| bugs.contains(&bug)).map_or(&[], |(_, checks)| checks)
+    let mut rows = CHECKS.iter().chain(units::CHECKS);
+    rows.find(|(bugs, _)| bugs.contains(&bug)).map_or(&[], |(_, checks)| checks)
 }
 
 /// Each bug has a check in the fastest tier that catches it. If it is planted in both the product

@@ -4,6 +4,7 @@ mod exclusion;
 mod marked;
 mod persistence;
 mod steps;
+mod units;
 mod waiters;
 
 use ::transactions::{

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use receipts::{Session, SessionId};
 use ring::{Point, RingRange};
+use router_protocol::Header;
 use router_protocol::execution::ExecutionTime;
 use router_protocol::overtaking::Answered;
-use router_protocol::Header;
 use tokio::time::Instant;
 
 use crate::data::output::Output;

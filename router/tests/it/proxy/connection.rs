@@ -14,6 +14,7 @@ use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use transactions::Request;
+use transactions::units::Step;
 
 use super::{Cut, Proxy};
 
@@ -235,6 +236,18 @@ impl Connection<'_> {
 /// The text by which tests refer to a command. A step of a transaction shows only its name.
 fn describe(id: Id, command: &Command) -> String {
     let payload = command.arg_bytes(1).filter(|_| id == Id::RingkvTxn);
+    if let Some((_, step)) = payload.as_ref().and_then(Step::decode) {
+        let step = match step {
+            Step::Run(_) => "RUN",
+            // The FINISH and FORGET of a unit.
+            Step::Finish { .. } => "END",
+            Step::Forget(_) => "DROP",
+            Step::Retract(_) => "RETRACT",
+            Step::Query(_) => "QUERY",
+            Step::Collect => "COLLECT",
+        };
+        return format!("RINGKV.TXN {step}");
+    }
     let Some((_, request)) = payload.as_ref().and_then(Request::decode) else {
         return command.args().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ");
     };
