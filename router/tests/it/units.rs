@@ -98,6 +98,22 @@ fn a_quick_script_joins_units_unless_it_uses_an_undeclared_key() {
 }
 
 #[test]
+fn a_unit_that_publishes_is_answered_only_after_its_messages_but_frees_its_keys() {
+    let (world, mut client) = start();
+    until("the unit has finished", || count(&world.shards[0], "DROP") > 0);
+    let commands = format!("INCR {}\nPUBLISH news x", key(1));
+    let paused = pause(&mut client, &commands, &world.shards[0], "END");
+    let mut other = world.client();
+    other.send_all([format!("INCR {}", key(1)), format!("INCR {}", key(2))]);
+    other.expect(["2", "1"]);
+    client.stream().set_nonblocking(true).unwrap();
+    assert!(client.stream().peek(&mut [0]).is_err(), "it has a reply");
+    client.stream().set_nonblocking(false).unwrap();
+    drop(paused);
+    client.expect(["1", "0"]);
+}
+
+#[test]
 fn a_connection_that_ends_at_any_step_leaves_the_unit_applied_once() {
     let (world, mut client) = start();
     for step in ["RUN", "END"] {

@@ -16,17 +16,18 @@ use runner::{Call, Limits, MAX_SKEW_MICROS};
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::units::{Answer, Decline, Executed, Part, VOTING_PERIOD, Vote};
-use transactions::{LockMode, Response, TransactionId, Turn, Write};
+use transactions::{LockMode, PubSubCommand, Response, TransactionId, Turn, Write};
 
 use super::backend::ShardBackend;
 use super::reach::Reach;
 use super::timing::is_quick;
 use super::transact::Prefetch;
+use crate::executor::check::check_point;
 use crate::executor::eviction::check_room;
 use crate::executor::keys::Guards;
 use crate::executor::locks::LockWaiter;
 use crate::executor::transaction::{OnCold, Transaction};
-use crate::executor::{CommandOutcome, Executor, NotRun};
+use crate::executor::{CommandOutcome, Executor, NotRun, messaging};
 
 /// The most that a part may write, in bytes.
 const MAX_STAGED_BYTES: usize = 4 << 20;
@@ -83,6 +84,14 @@ impl Plan {
             (context, Call { command, spec, keys: &self.keys[keys.clone()] })
         })
     }
+
+    /// Copies the commands that publish, which would otherwise keep the whole part in memory.
+    fn messages(&self) -> Vec<PubSubCommand> {
+        let publishing = self.commands.iter().filter(|it| it.spec.id == Id::Publish);
+        let copy =
+            |it: &Planned| PubSubCommand { context: it.context, command: it.command.detached() };
+        publishing.map(copy).collect()
+    }
 }
 
 /// What a part has produced. A part that is the whole unit has applied its writes instead.
@@ -136,13 +145,16 @@ impl Executor {
             let hash = self.range_table.key_hash(run.context.database);
             for frame in &run.frames {
                 let command = Command::from_frame(frame)?;
-                let spec = lookup(command.name()).filter(|spec| runner::suits_part(spec))?;
+                let spec = lookup(command.name());
+                let spec = spec.filter(|it| runner::suits_part(it) || it.id == Id::Publish)?;
                 let first = plan.keys.len();
                 spec.accepts_arg_count(command.len()).then_some(())?;
                 runner::collect_keys(&command, spec, hash, &mut plan.keys).ok()?;
                 let writes = spec.kind == Kind::Write && !spec.is_script();
                 let mode = if writes { LockMode::Exclusive } else { LockMode::Shared };
                 plan.locks.extend(plan.keys[first..].iter().map(|key| (key.point(), mode)));
+                // The slot that orders all messages must not move before they are published.
+                plan.locks.extend((spec.id == Id::Publish).then_some((Point::MIN, mode)));
                 let keys = first..plan.keys.len();
                 plan.commands.push(Planned { context: run.context, command, spec, keys });
             }
@@ -176,13 +188,17 @@ impl Executor {
             Turn::Wait => return Err(Obstacle::Queued),
             Turn::GiveUp => return Err(Obstacle::Declined(Decline::Conflict)),
         }
-        let Staged { results, writes } = self.stage_part(prefetch, &part, plan, now_ms)?;
+        let staged = self.stage_part(prefetch, &part, plan, now_ms);
+        let is_alone = part.roster.members.len() == 1;
+        self.finish_publishing(is_alone && staged.is_ok());
+        let Staged { results, writes } = staged?;
         for (context, call) in plan.calls() {
             self.metrics.count_command(Some(call.spec.kind));
             self.traffic.record(context.database, call.keys);
         }
-        if part.roster.members.len() > 1 {
-            let vote = Vote { locks: other_locks(plan, &writes), writes, is_pinned: false };
+        if !is_alone {
+            let (locks, messages) = (other_locks(plan, &writes), plan.messages());
+            let vote = Vote { writes, locks, messages, is_pinned: false };
             let log = self.data.writer.votes();
             self.locks.participant.vote(
                 log,
@@ -213,6 +229,9 @@ impl Executor {
         self.limits.check_written_keys(plan.keys.len())?;
         for (context, Call { command, spec, keys }) in plan.calls() {
             self.metrics.supervisor.check_client(context.client)?;
+            if spec.id == Id::Publish {
+                check_point(&self.range_table, Point::MIN).map_err(NotRun::Refused)?;
+            }
             let growth = spec.growth(command);
             self.data.check_quota(keys, growth)?;
             if growth == Growth::Data || spec.is_script() {
@@ -266,6 +285,9 @@ impl Executor {
                     backend.confine_to(call.keys);
                     scripts.run(call, backend, limits)
                 })
+            } else if call.spec.id == Id::Publish {
+                let broker = transaction.broker();
+                messaging::stage(Id::Publish, call.command, context, broker, range_table, limits)
             } else {
                 transaction.run(call, None, limits).map_err(NotRun::Failed)
             };
@@ -282,7 +304,7 @@ impl Executor {
             replies.push(&reply, time)
         });
 
-        let has_messages = transaction.has_events();
+        let has_events = transaction.has_events();
         let data = transaction.shard_data();
         // No key that a unit uses may expire before its last part has run, by any shard's clock.
         let may_expire = data.earliest_expiry_ms <= part.deadline_ms + MAX_SKEW_MICROS / 1_000;
@@ -290,7 +312,7 @@ impl Executor {
         if !transaction.cold_reads().is_empty() {
             return Err(Obstacle::Held(NotRun::Cold(transaction.abandon())));
         }
-        if has_messages && !planted::is(Bug::PartDropsMessages)
+        if has_events && !planted::is(Bug::PartDropsMessages)
             || may_expire && !is_alone && !planted::is(Bug::PartIgnoresExpiry)
         {
             result = result.and(Err(UNFIT));

@@ -261,7 +261,7 @@ impl Executor {
         Ok(encoded.freeze())
     }
 
-    fn stage_message(&mut self, message: &PubSubCommand) -> Result<Reply, NotRun> {
+    pub(super) fn stage_message(&mut self, message: &PubSubCommand) -> Result<Reply, NotRun> {
         let PubSubCommand { context, command } = message;
         let id = lookup(command.name()).map(|spec| spec.id);
         let id = id

@@ -33,8 +33,10 @@ impl Executor {
             Step::Run(part) => return self.run_part(session, prefetch, id, part),
             Step::Finish { outcome, is_durable, forgotten } => {
                 forgotten.into_iter().for_each(|id| participant.forget_unit(log, id, |_| false));
-                self.finish_unit(id, outcome)?;
-                return Ok(self.once_finished(done(), is_durable));
+                let finished = self.finish_unit(id, outcome);
+                let publishes = self.data.broker.has_staged();
+                self.finish_publishing(finished.is_ok());
+                return finished.map(|()| self.once_finished(done(), is_durable, publishes));
             }
             Step::Forget(ids) => {
                 ids.into_iter().for_each(|id| participant.forget_unit(log, id, |_| false));
@@ -63,13 +65,21 @@ impl Executor {
 
     /// Applies or deletes a vote. Its writes get their versions now, as a handoff requires.
     fn finish_unit(&mut self, id: TransactionId, outcome: Outcome) -> Result<(), NotRun> {
+        let is_committed = outcome == Outcome::Committed;
+        let vote = self.locks.participant.vote_of(id).filter(|_| is_committed);
+        for message in vote.map(|vote| vote.messages.clone()).unwrap_or_default() {
+            // Only a shard that is stopping refuses, and its successor will publish the messages.
+            if let Err(refusal @ NotRun::Refused(_)) = self.stage_message(&message) {
+                return Err(refusal);
+            }
+        }
         let max_time = self.limits.max_transaction_time;
         let participant = &mut self.locks.participant;
         // The part has decided which keys are live.
         let mut transaction =
             Transaction::new(&mut self.data, &self.captures, 0, max_time, OnCold::Wait);
-        if outcome == Outcome::Committed {
-            transaction.stage_expiries(participant.staged_writes(id))?;
+        if let Some(vote) = participant.vote_of(id).filter(|_| is_committed) {
+            transaction.stage_expiries(&vote.writes)?;
         }
         let writes = participant.finish_unit(transaction.shard_data().writer.votes(), id, outcome);
         transaction.apply_writes(writes);
@@ -77,12 +87,12 @@ impl Executor {
         Ok(())
     }
 
-    /// No client waits for a FINISH, unless it is blocked on one of its keys.
-    fn once_finished(&self, reply: Reply, is_durable: bool) -> CommandOutcome {
+    /// No client waits for a FINISH, unless it publishes or serves a blocked client.
+    fn once_finished(&self, reply: Reply, is_durable: bool, publishes: bool) -> CommandOutcome {
         let batch = self.data.writer.last_batch();
         if !is_durable && self.store().durability() != Durability::Always {
             CommandOutcome::Reply(reply, batch)
-        } else if self.data.waiters.has_writes() {
+        } else if publishes || self.data.waiters.has_writes() {
             CommandOutcome::ReplyWhenDurable(reply, batch)
         } else {
             CommandOutcome::ReplyLazily(reply, batch)

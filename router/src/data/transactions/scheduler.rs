@@ -255,13 +255,18 @@ impl<T> Scheduler<T> {
         self.holders.get(&id).is_some_and(|holder| now < holder.awaited_at + 4 * PATIENCE)
     }
 
+    /// Lets others have the keys of a batch that has committed, but cannot end yet.
+    pub(super) fn release_keys(&mut self, id: HolderId) {
+        for point in self.holders.get_mut(&id).into_iter().flat_map(|it| it.points.drain(..)) {
+            self.claims.remove(&point);
+        }
+    }
+
     /// Ends a batch or an obstacle. The `unfinished` requests go first, and the batch's other
     /// clients last.
     pub(super) fn finish(&mut self, id: HolderId, unfinished: Vec<Entry<T>>) {
+        self.release_keys(id);
         let Some(holder) = self.holders.remove(&id) else { return };
-        for point in &holder.points {
-            self.claims.remove(point);
-        }
         let mut unfinished = unfinished.into_iter().rev().peekable();
         for client in holder.clients.into_iter().rev() {
             let Some(mut queue) = self.queues.remove(&client) else { continue };

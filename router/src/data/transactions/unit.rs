@@ -13,6 +13,7 @@ use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use planted::Bug;
 use ring::Feature;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 use transactions::units::{
     Answer, Decline, Executed, MAX_MEMBERS, Member, Part, Roster, Standing, Step, Tally, Verdict,
@@ -133,10 +134,13 @@ pub(super) async fn run(
     let mut unit = Unit::new(service, id, roster, now);
     let verdict = unit.decide(&mut answers, PATIENCE + patience).await;
     let (roster, has_refused) = (unit.roster.clone(), unit.has_refused.clone());
+    let (published, is_published) = oneshot::channel();
     // FINISH goes first, so that it arrives before the next request for its keys.
     let finishing = async {
+        let published = published;
         if let (Verdict::Decided(outcome), 2..) = (verdict, roster.members.len()) {
-            service.finish_own(id, &roster, &has_refused, outcome, is_atomic).await;
+            let published = division.publisher.map(|member| (member, published));
+            service.finish_own(id, &roster, &has_refused, (outcome, is_atomic), published).await;
         }
     };
     let completing = async {
@@ -147,6 +151,12 @@ pub(super) async fn run(
                 // Recovery may have committed the unit, and the receipts then have its replies.
                 while let Some((member, answer)) = answers.next().await {
                     unit.record(member, answer);
+                }
+                if division.publisher.is_some() {
+                    // Otherwise a message that is published after the reply could overtake these.
+                    service.scheduler.borrow_mut().release_keys(holder);
+                    service.start_waiting();
+                    let _ = is_published.await;
                 }
                 unit.after_commit(&entries, &division, &routes, priority)
             }

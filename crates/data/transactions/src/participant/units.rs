@@ -134,9 +134,9 @@ impl<W: Copy + Eq> Participant<W> {
         self.votes.store(log, id, Record { roster, session, state: State::Voted(vote) }, owner);
     }
 
-    /// What committing a unit would write.
-    pub fn staged_writes(&self, id: TransactionId) -> &[(RecordKey, Write)] {
-        self.votes.get(id).and_then(|it| it.vote()).map_or(&[], |vote| &vote.writes)
+    /// The undecided vote of a unit.
+    pub fn vote_of(&self, id: TransactionId) -> Option<&Vote> {
+        self.votes.get(id)?.vote()
     }
 
     /// Executes FINISH. Returns the writes to apply in the same batch.

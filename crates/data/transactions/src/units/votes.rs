@@ -10,7 +10,7 @@ use store::{Position, RecordKey, VoteLog};
 
 use super::Roster;
 use crate::codec::{Codec, Sink, encoded_bytes, enum_codec, struct_codec};
-use crate::message::{LockMode, TransactionId, Write};
+use crate::message::{LockMode, PubSubCommand, TransactionId, Write};
 use crate::records::{ABANDONED_AFTER, MAX_REPORTED_ATTEMPTS, OVERHEAD_BYTES, Owner};
 
 /// The age at which a marker's session is closed, because its router will not forget it.
@@ -23,6 +23,8 @@ pub struct Vote {
     pub writes: Vec<(RecordKey, Write)>,
     /// The locks on the other keys of the part.
     pub locks: Vec<(Point, LockMode)>,
+    /// What to publish along with the writes.
+    pub messages: Vec<PubSubCommand>,
     /// Whether recovery has counted it, so that its router may no longer retract it.
     pub is_pinned: bool,
 }
@@ -53,7 +55,7 @@ pub(crate) enum State {
 }
 
 enum_codec!(State { 0 => Voted(vote), 1 => Committed, 2 => Aborted, });
-struct_codec!(Vote { writes, locks, is_pinned });
+struct_codec!(Vote { writes, locks, messages, is_pinned });
 struct_codec!(Record { roster, session, state });
 
 /// A unit that a router should recover.

@@ -269,6 +269,20 @@ fn a_part_that_needs_more_than_a_vote_can_hold_has_no_effect() {
 }
 
 #[test]
+fn a_message_is_published_by_the_finish_of_a_committed_unit() {
+    let mut shard = voter();
+    for id in [1, 2] {
+        assert_eq!(shard.vote(id, &["PUBLISH news x"]), ":0");
+    }
+    assert_eq!(shard.executor.metrics.published.get(), 0);
+    let mut shard = shard.restarted();
+    shard.send(1, &ABORT);
+    assert!(matches!(shard.send(2, &COMMIT), CommandOutcome::ReplyWhenDurable(..)));
+    shard.send(2, &COMMIT);
+    assert_eq!(shard.executor.metrics.published.get(), 1);
+}
+
+#[test]
 fn a_part_declines_instead_of_dropping_its_events() {
     let mut shard = voter();
     shard.executor.data.broker.set_notified_classes(|_| EventClasses(u16::MAX));

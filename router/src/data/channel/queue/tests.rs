@@ -227,7 +227,7 @@ fn a_header_expires_with_its_request() {
     for _ in 0..2 {
         case.queue.push_request((&INDEPENDENT, &frame()), None, true, case.now);
     }
-    assert_eq!(case.queue.output().len(), 2 * (HEADER_BYTES + frame().len()));
+    assert_eq!(case.queue.output().len(), 2 * (router_protocol::HEADER_BYTES + frame().len()));
     assert_eq!(case.queue.expire(case.now).len(), 2);
     assert!(case.queue.output().is_empty());
 }

@@ -24,7 +24,7 @@ pub(super) fn can_divide(request: &Request, owner: impl Fn(Point) -> Option<Shar
     };
     let is_local = has_one_owner(request.keys());
     let is_divisible = |call: Call<'_>| {
-        suits_part(call.spec)
+        (suits_part(call.spec) || request.message_key().is_some())
             && !call.keys.is_empty()
             // A request across shards has one time (ADR 56).
             && (is_local || !uses_time(call) && (is_splittable(call) || has_one_owner(call.keys)))
@@ -74,6 +74,8 @@ pub(super) struct Division {
     /// The index of the share of each key of each command, in order.
     places: Vec<usize>,
     is_atomic: bool,
+    /// The index of the share that has the messages, if there are any.
+    pub(super) publisher: Option<usize>,
     n_bytes: usize,
 }
 
@@ -83,8 +85,13 @@ impl Division {
         requests: impl Iterator<Item = &'a Request>,
         owner: impl Fn(Point) -> Option<ShardIndex>,
     ) -> Option<Self> {
-        let mut division =
-            Self { shares: Vec::new(), places: Vec::new(), is_atomic: false, n_bytes: 0 };
+        let mut division = Self {
+            shares: Vec::new(),
+            places: Vec::new(),
+            is_atomic: false,
+            publisher: None,
+            n_bytes: 0,
+        };
         for request in requests {
             let first = division.places.len();
             for call in request.calls() {
@@ -93,6 +100,9 @@ impl Division {
             if !are_equal(&division.places[first..]) {
                 request.calls().all(|call| !uses_time(call)).then_some(())?;
                 division.is_atomic |= !request.is_read_only();
+            }
+            if request.message_key().is_some() {
+                division.publisher = division.places.last().copied();
             }
             division.n_bytes += request.n_bytes();
         }

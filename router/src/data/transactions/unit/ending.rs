@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use handoff::Incarnation;
 use planted::Bug;
 use shard_api::view::AbandonedUnit;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 use transactions::units::{Answer, Member, Roster, Standing, Step, recovered_outcome};
 use transactions::{Outcome, Response, TransactionId};
@@ -60,41 +61,45 @@ impl Transactions {
         Err(Silence::TimedOut)
     }
 
-    /// Sends FINISH to `members`. Returns whether none of them has an undecided vote any more.
-    async fn finish_unit(
+    /// Sends FINISH to a member. Returns whether it has no undecided vote any more.
+    async fn finish_part(
         &self,
         id: TransactionId,
         roster: &Roster,
-        members: impl Iterator<Item = &Member>,
+        member: &Member,
         (outcome, is_durable): (Outcome, bool),
     ) -> bool {
-        let finish = async |member: &Member| {
-            let forgotten = self.forgotten.borrow_mut().remove(&member.incarnation);
-            let step =
-                Step::Finish { outcome, is_durable, forgotten: forgotten.unwrap_or_default() };
-            self.ask(id, roster, member, step).await != Err(Silence::TimedOut)
-        };
-        !join_all(members.map(finish)).await.contains(&false)
+        let forgotten = self.forgotten.borrow_mut().remove(&member.incarnation).unwrap_or_default();
+        let step = Step::Finish { outcome, is_durable, forgotten };
+        self.ask(id, roster, member, step).await != Err(Silence::TimedOut)
     }
 
-    /// Ends one of this worker's units. What it cannot do is left to recovery.
+    /// Ends one of this worker's units. What it cannot do is left to recovery. The sender in
+    /// `watched` is dropped once the member with that index is done.
     pub(super) async fn finish_own(
         &self,
         id: TransactionId,
         roster: &Roster,
         has_refused: &[bool],
-        outcome: Outcome,
-        is_atomic: bool,
+        (outcome, is_atomic): (Outcome, bool),
+        mut watched: Option<(usize, oneshot::Sender<()>)>,
     ) {
-        let voters = roster.members.iter().zip(has_refused).filter(|(_, refused)| !**refused);
         let is_committed = outcome == Outcome::Committed;
-        let ending = (outcome, is_atomic && is_committed);
-        if self.finish_unit(id, roster, voters.map(|(it, _)| it), ending).await && is_committed {
+        let finish = |(index, (member, has_refused)): (usize, (_, &bool))| {
+            let (watched, has_refused) = (watched.take_if(|(it, _)| *it == index), *has_refused);
+            async move {
+                let _watched = watched;
+                let ending = (outcome, is_atomic && is_committed);
+                has_refused || self.finish_part(id, roster, member, ending).await
+            }
+        };
+        let finished =
+            join_all(roster.members.iter().zip(has_refused).enumerate().map(finish)).await;
+        if is_committed && !finished.contains(&false) {
             let mut forgotten = self.forgotten.borrow_mut();
-            roster
-                .members
-                .iter()
-                .for_each(|it| forgotten.entry(it.incarnation).or_default().push(id));
+            for member in &roster.members {
+                forgotten.entry(member.incarnation).or_default().push(id);
+            }
         }
     }
 
@@ -117,8 +122,8 @@ impl Transactions {
         let (id, roster) =
             (TransactionId(unit.id), Roster { ring_epoch: unit.ring_epoch, members });
         let Some(outcome) = self.query(id, &roster).await else { return false };
-        let is_finished =
-            self.finish_unit(id, &roster, roster.members.iter(), (outcome, true)).await;
+        let finish = |member| self.finish_part(id, &roster, member, (outcome, true));
+        let is_finished = !join_all(roster.members.iter().map(finish)).await.contains(&false);
         if is_finished {
             join_all(roster.members.iter().map(|it| self.ask(id, &roster, it, Step::Collect)))
                 .await;
