@@ -132,11 +132,11 @@ fn a_connection_that_ends_at_any_step_leaves_the_unit_applied_once() {
 #[test]
 fn a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes() {
     let (world, mut client) = start();
-    let paused = pause(&mut client, &increments().join("\r\n"), &world.shards[1], "RUN");
-    until("the vote is retracted", || count(&world.shards[0], "RETRACT") > 0);
-    assert_eq!(world.client().call(&format!("INCRBY {} 10", key(0))), "10");
+    let paused = pause(&mut client, &increments().join("\r\n"), &world.shards[0], "RUN");
+    until("the vote is retracted", || count(&world.shards[1], "RETRACT") > 0);
+    assert_eq!(world.client().call(&format!("INCRBY {} 10", key(1))), "10");
     drop(paused);
-    client.expect(["11", "1"]);
+    client.expect(["1", "11"]);
 }
 
 #[test]

@@ -190,7 +190,7 @@ fn needed_segments(values: &[Option<Bytes>]) -> Option<Vec<(u64, usize, Bytes)>>
 mod tests {
     use std::collections::BTreeMap;
 
-    use shell::rng::{Rng as _, SplitMix64};
+    use shell::rng::SplitMix64;
 
     use super::*;
 

@@ -22,7 +22,7 @@ use crate::executor::check::check_point;
 use crate::executor::eviction::check_room;
 use crate::executor::keys::check_captures;
 use crate::executor::locks::{DAMAGED, LockWaiter};
-use crate::executor::transaction::remote::Copies;
+use crate::executor::transaction::remote::{Copies, detached};
 use crate::executor::transaction::{OnCold, Transaction};
 use crate::executor::{CommandOutcome, DISK_FULL, Executor, NotRun, RecordRead, messaging};
 
@@ -309,7 +309,8 @@ impl Executor {
             _ => {}
         }
         let effects = participant.step(id, request, since_boot(), now_ms).map_err(step_error)?;
-        transaction.apply_writes(effects.writes);
+        let writes = effects.writes.into_iter().map(|(key, write)| (detached(&key), write));
+        transaction.apply_writes(writes.collect());
         for (record, value) in effects.records {
             transaction.store_record(record, value);
         }

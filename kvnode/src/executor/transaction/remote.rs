@@ -165,10 +165,10 @@ impl Transaction<'_> {
             match write {
                 Write::Put { value, expiry_ms, change } => {
                     self.change = change;
-                    self.put(&detached(&key), value, expiry_ms);
+                    self.put(&key, value, expiry_ms);
                     self.change = Change::Content;
                 }
-                Write::Remove => self.remove(&detached(&key)),
+                Write::Remove => self.remove(&key),
                 Write::SetExpiry(_) => {}
             }
         }
@@ -214,6 +214,6 @@ fn orphaned_pages(writes: &[(RecordKey, Write)]) -> BTreeSet<PageRange> {
 }
 
 /// Copies a key that would otherwise keep its whole request in memory.
-fn detached(key: &RecordKey) -> RecordKey {
+pub(in crate::executor) fn detached(key: &RecordKey) -> RecordKey {
     RecordKey::with_point(key.point(), key.key())
 }

@@ -144,7 +144,9 @@ impl Transactions {
 
     /// Raises a request's mode to at least `min_mode`, and decides which keys it locks exclusively.
     pub(super) fn plan_locks(&self, entry: &mut Entry<Job>, min_mode: LockMode) {
-        let Entry { job, mode, exclusive, shared, .. } = entry;
+        let Entry { job, mode, exclusive, shared, may_be_unit, .. } = entry;
+        // A part locks the keys of every write command, whatever is predicted.
+        let is_predicted = !*may_be_unit || job.request.has_script();
         let may_share = self.may_share(job);
         *mode = match min_mode.max(*mode) {
             LockMode::Shared if !may_share => LockMode::Exclusive,
@@ -158,7 +160,7 @@ impl Transactions {
         let declared = job.request.accesses().map(|(key, may_write)| (key.point(), may_write));
         for (point, may_write) in declared.chain(job.undeclared.iter().map(|it| (*it, true))) {
             let is_exclusive = *mode == LockMode::Exclusive
-                && (!may_share || may_write && !history.is_read_mostly(point));
+                && (!may_share || may_write && !(is_predicted && history.is_read_mostly(point)));
             if is_exclusive { &mut *exclusive } else { &mut *shared }.push(point);
         }
     }

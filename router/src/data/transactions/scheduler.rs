@@ -23,6 +23,9 @@ pub(super) use grouping::MAX_BATCH_REQUESTS;
 /// A wait beyond this is not ordinary contention, and must not spread to other requests.
 pub(super) const PATIENCE: Duration = Duration::from_millis(250);
 
+/// A client's requests start together if they can be a unit, and are no more than this.
+const MAX_WHOLE_RUN: usize = 64;
+
 /// With whom a request may share a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sharing {
@@ -189,14 +192,24 @@ impl<T> Scheduler<T> {
                 entry.points().all(|it| !claims.contains_key(&it) && !for_writers.contains(&it))
                     && !entry.exclusive.iter().any(|point| for_readers.contains(point))
             };
-            if grouping.take_run(queue, may_start) {
+            let is_prompt = |entry: &Entry<T>| {
+                let mut awaited =
+                    entry.points().filter_map(|point| holders.get(claims.get(&point)?));
+                awaited.all(|holder| now < holder.slow_at)
+            };
+            // In pieces, such a run would take a commit for each of its busy keys.
+            let waits_whole = tries_units
+                && queue.len() <= MAX_WHOLE_RUN
+                && queue.iter().all(|entry| entry.may_be_unit)
+                && !queue.iter().all(may_start)
+                && queue.iter().all(is_prompt);
+            if !waits_whole && grouping.take_run(queue, may_start) {
                 return false;
             }
-            let Some(first) = queue.front() else { return true };
-            let mut awaited = first.points().filter_map(|point| holders.get(claims.get(&point)?));
-            if awaited.all(|holder| now < holder.slow_at) {
-                for_writers.extend(first.exclusive.iter().copied());
-                for_readers.extend(first.shared.iter().copied());
+            let n_waiting = if waits_whole { queue.len() } else { 1 };
+            for entry in queue.iter().take(n_waiting).filter(|entry| is_prompt(entry)) {
+                for_writers.extend(entry.exclusive.iter().copied());
+                for_readers.extend(entry.shared.iter().copied());
             }
             true
         });

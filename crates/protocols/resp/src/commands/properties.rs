@@ -81,7 +81,7 @@ pub enum Extent {
     Whole,
 }
 
-/// Whether a reply is small enough for a router to hold while an earlier PUBLISH completes.
+/// Whether a reply is known to be small, so that a shard need not reserve room for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplySize {
     /// It holds only a status or numbers.

@@ -227,6 +227,7 @@ fn a_marker_stays_until_its_router_or_recovery_drops_it() {
     assert_eq!(shard.reported_units(Duration::ZERO), [2]);
     shard.send(2, &Step::Collect);
     assert_eq!(shard.standing(2, Step::Retract), Standing::Forgotten);
+    shard.sync();
     assert_eq!(shard.reported_units(Duration::ZERO), [0; 0]);
     assert!(!shard.restarted().control(ControlRequest::HasUnits), "the log has been erased");
 }

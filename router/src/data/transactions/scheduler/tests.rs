@@ -222,3 +222,13 @@ proptest! {
         prop_assert!(fixture.scheduler.queues.is_empty() && fixture.scheduler.claims.is_empty());
     }
 }
+
+#[test]
+fn units_share_no_batch_unless_they_are_related_and_start_whole() {
+    let unit = |client, key| Entry { may_be_unit: true, ..write(client, &[key]) };
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.submit([unit(1, 0), unit(2, 10), unit(3, 10)]), [vec![1], vec![2, 3]]);
+    assert_eq!(fixture.submit([unit(4, 20), unit(4, 0), unit(5, 20)]), [[0; 0]; 0]);
+    fixture.now += PATIENCE;
+    assert_eq!(fixture.submit([]), [[4, 5]], "a slow holder delays only its own key");
+}
