@@ -18,6 +18,7 @@ mod json;
 mod large;
 mod larger_than_memory;
 mod measurement;
+mod order;
 mod path;
 mod programs;
 mod rebalance;
@@ -67,9 +68,12 @@ pub(crate) enum Comparison {
     /// Replication: ringkv with three replicas, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
-    /// Transactions across shards, job queues and the strict order in the production profile, and
-    /// throughput by the number of routers and shards; takes about 20 minutes
+    /// Transactions across shards and job queues in the production profile, and throughput
+    /// by the number of routers and shards; takes about 20 minutes
     Transactions(cross_shard::CrossShardBenchmark),
+    /// The strict order of pipelines against per-key: rates in the production profile, and CPU time
+    /// in the shape that Kubernetes runs; takes about six minutes
+    Order(order::OrderBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(rebalance::RebalanceBenchmark),
     /// Backups of 5 shards: `ringkv backup` against Redis' BGSAVE, `ringkv restore` against
@@ -162,6 +166,8 @@ pub(crate) struct Report {
     moves: Vec<Moves>,
     costs: Vec<Cost>,
     figures: Vec<Figure>,
+    /// Figures that a comparison has printed in a table of its own.
+    unlisted_goals: Vec<Figure>,
     /// Errors of the measurements that failed.
     failures: Vec<String>,
 }
@@ -169,6 +175,7 @@ pub(crate) struct Report {
 fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
+        Comparison::Order(_) => order::PROGRAMS.to_vec(),
         Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
         Comparison::Large(_)
         | Comparison::LargeCluster(_)
@@ -198,7 +205,8 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
             | Comparison::Cached(_)
             | Comparison::Eviction(_)
             | Comparison::Recovery(_)
-    ) {
+    ) || matches!(comparison, Comparison::Order(order) if order.needs_valkey())
+    {
         conda::test_servers().install(options.install)?;
     }
     Ok(())
@@ -225,6 +233,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
             None,
             Comparison::Copies(_)
             | Comparison::Transactions(_)
+            | Comparison::Order(_)
             | Comparison::Archive(_)
             | Comparison::Tls(_)
             | Comparison::Features(_),
@@ -243,6 +252,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
             transactions.run(&setup, &mut report);
             Ok(())
         }
+        Comparison::Order(order) => order.run(&setup, &mut report),
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Archive(archive) => archive.run(&setup, &mut report),
@@ -268,7 +278,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
 
 impl Report {
     fn print(&self) {
-        let Self { rows, moves, costs, figures, .. } = self;
+        let Self { rows, moves, costs, figures, unlisted_goals, .. } = self;
         if !rows.is_empty() {
             println!("\n{}", results::table(rows));
             println!("CPU cores used by the idle sides: {}", results::idle_share(rows));
@@ -287,7 +297,7 @@ impl Report {
         }
         let rows = rows.iter().flat_map(Row::goals);
         let mut goals: Vec<_> = rows.chain(moves.iter().flat_map(Moves::goals)).collect();
-        goals.extend(figures.iter().filter(|figure| figure.has_goal()).cloned());
+        goals.extend(figures.iter().chain(unlisted_goals).filter(|it| it.has_goal()).cloned());
         let missed = missed(&goals);
         println!("{} of {} goals missed", missed.len(), goals.len());
         missed.iter().for_each(|goal| println!("  {goal}"));

@@ -30,6 +30,11 @@ impl Figure {
         !matches!(self.goal, Goal::Informational)
     }
 
+    /// The goal, and a mark if it is missed.
+    pub(crate) fn verdict(&self) -> String {
+        format!("{}{}", self.goal, if self.is_reached() { "" } else { ", **missed**" })
+    }
+
     /// A missing measurement (NaN) meets no threshold.
     fn is_reached(&self) -> bool {
         match self.goal {
@@ -52,10 +57,7 @@ impl fmt::Display for Goal {
 
 /// Formats the measurements and their goals as a Markdown table.
 pub(crate) fn table(figures: &[Figure]) -> String {
-    let line = |figure: &Figure| {
-        let missed = if figure.is_reached() { "" } else { ", **missed**" };
-        [figure.label.clone(), number(figure.value), format!("{}{missed}", figure.goal)]
-    };
+    let line = |figure: &Figure| [figure.label.clone(), number(figure.value), figure.verdict()];
     markdown(["metric", "measured", "goal"], &figures.iter().map(line).collect::<Vec<_>>())
 }
 

@@ -55,9 +55,9 @@ enum Benchmark {
 
 #[derive(Debug, Args)]
 struct GlobalOptions {
-    /// Number of keys to preload and access [default: 1000000; for archive, copies, features and
-    /// tls 100000; for json 50000; for cached 1500000; for cost 5000000; for release, it depends on
-    /// the part]
+    /// Number of keys to preload and access [default: 1000000; for archive, copies, features, order
+    /// and tls 100000; for json 50000; for cached 1500000; for cost 5000000; for release, it
+    /// depends on the part]
     #[arg(long, value_name = "N", global = true)]
     keys: Option<NonZeroU64>,
     /// Throttle the disk to N writes per second for all processes of a comparison, like a cloud

@@ -31,6 +31,11 @@ impl<T> Rounds<T> {
         Ok(Self(measured))
     }
 
+    /// Reduces each sample to one metric.
+    pub(crate) fn map(&self, figure: impl Fn(&T) -> f64) -> Rounds<f64> {
+        Rounds(self.0.iter().map(|round| round.iter().map(&figure).collect()).collect())
+    }
+
     /// Iterates over all samples.
     pub(crate) fn all(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flatten()

@@ -53,8 +53,6 @@ enum Case {
     Rq,
     /// A shared queue and counter through 3 routers of 8 threads and 8 of 2, against one thread
     Contention,
-    /// Pipelines in the strict order, against per-key
-    Order,
     /// Throughput through 1 to 8 routers
     Routers,
     /// Throughput of 1 to 8 shards with equal CPU quotas; requires root
@@ -156,7 +154,6 @@ impl CrossShardBenchmark {
             Case::Sidekiq => production?.jobs(Queue::Sidekiq),
             Case::Rq => production?.jobs(Queue::Rq),
             Case::Contention => production?.contention(),
-            Case::Order => production?.order(),
             Case::Routers => self.chart(&production?.by_routers()?).map(|()| Vec::new()),
             Case::Shards => {
                 let (curves, figures) =

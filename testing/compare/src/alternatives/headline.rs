@@ -1,7 +1,7 @@
 //! Shell. `cargo xtask bench release`: runs the headline comparisons on one binary, and writes the
 //! manual's page on performance and its charts.
 
-mod deployed;
+pub(super) mod deployed;
 mod page;
 mod parts;
 mod results;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::num::NonZeroU32;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::{self, ScopedJoinHandle, sleep};
@@ -23,9 +24,15 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const COOL_DOWN: Duration = Duration::from_millis(2_200);
 const HOT_KEYS: u64 = 10;
 
+/// Incompressible bytes, from which large values are cut.
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut random = SplitMix64::new(0);
+    (0..1 << 17).flat_map(|_| random.next_u64().to_le_bytes()).collect()
+});
+
 /// What the clients do. [`expand`] describes the syntax of a request.
 #[derive(Clone, Copy)]
-pub(super) enum Work<'a> {
+pub(crate) enum Work<'a> {
     /// Each client repeats `request`, while another one sends `each_second`.
     Requests {
         request: &'a str,
@@ -36,21 +43,21 @@ pub(super) enum Work<'a> {
 }
 
 /// A load, and where it goes.
-pub(super) struct Side<'a> {
-    pub(super) name: String,
-    pub(super) testbed: &'a Testbed,
-    pub(super) routers: &'a [Router],
-    pub(super) database: u8,
+pub(crate) struct Side<'a> {
+    pub(crate) name: String,
+    pub(crate) testbed: &'a Testbed,
+    pub(crate) routers: &'a [Router],
+    pub(crate) database: u8,
     /// The number of keys that random requests choose from.
-    pub(super) keys: u64,
-    pub(super) work: Work<'a>,
+    pub(crate) keys: u64,
+    pub(crate) work: Work<'a>,
     /// Whether it contends for the same keys as the other sides.
-    pub(super) is_contended: bool,
+    pub(crate) is_contended: bool,
 }
 
 /// The throughput in one window, and the mean cost of a request.
-pub(super) struct Sample {
-    pub(super) per_second: f64,
+pub(crate) struct Sample {
+    pub(crate) per_second: f64,
     fsyncs: f64,
     request_bytes: f64,
     /// The share of the machine's CPU time that was in use.
@@ -75,7 +82,7 @@ type Clients<'a> = Vec<ScopedJoinHandle<'a, anyhow::Result<()>>>;
 
 impl Sampling {
     /// Measures the sides in alternating rounds, and prints their medians.
-    pub(super) fn measure(self, work: &str, sides: &[Side<'_>]) -> anyhow::Result<Rounds<Sample>> {
+    pub(crate) fn measure(self, work: &str, sides: &[Side<'_>]) -> anyhow::Result<Rounds<Sample>> {
         let rounds = Rounds::measure(self.rounds, sides, |side| {
             if side.is_contended {
                 sleep(COOL_DOWN);
@@ -98,7 +105,7 @@ impl Sampling {
     }
 
     /// Runs the load for one sample. Any error reply fails the measurement.
-    pub(super) fn run(self, side: &Side<'_>) -> anyhow::Result<Sample> {
+    pub(crate) fn run(self, side: &Side<'_>) -> anyhow::Result<Sample> {
         let progress = &Progress::default();
         thread::scope(|scope| {
             let mut clients = Clients::new();
@@ -222,11 +229,18 @@ fn expand(template: &str, n_keys: u64, random: &mut SplitMix64) -> String {
     template.split_inclusive(['#', '?', '=']).map(fill).collect()
 }
 
+/// Returns the argument for a word. `$N` stands for a value of N bytes.
+fn argument(word: &str) -> &[u8] {
+    let noise = || NOISE.get(..word.strip_prefix('$')?.parse().ok()?);
+    noise().unwrap_or(word.as_bytes())
+}
+
 /// Sends the commands of a request as one pipeline, and fails on an error reply.
 fn execute(client: &mut Client, request: &str) -> anyhow::Result<()> {
     let mut pipeline = Vec::new();
     for command in request.split(';') {
-        pipeline.extend_from_slice(Command::new(&Vec::from_iter(command.split(' '))).raw());
+        let arguments = Vec::from_iter(command.split(' ').map(argument));
+        pipeline.extend_from_slice(Command::new(&arguments).raw());
     }
     client.try_send_raw(&pipeline)?;
     for command in request.split(';') {
@@ -248,5 +262,6 @@ mod tests {
         let text = expand("# = # ?", 1 << 30, &mut random);
         let numbers = Vec::from_iter(text.split(' ').map(|word| word.parse::<u64>().unwrap()));
         assert!(numbers[0] == numbers[1] && numbers[0] != numbers[2] && numbers[3] < HOT_KEYS);
+        assert_eq!(["$204800", "16"].map(|word| argument(word).len()), [204_800, 2]);
     }
 }

@@ -15,29 +15,22 @@ use crate::redis_client::{read, write_all};
 const FLAGS: &str = "--durability always --lease-ms 800 --disk-reserve-bytes 1MiB";
 const COLOCATED_DATABASE: u8 = 1;
 /// The queues flush their database, so they stay out of the one with the keys.
-const QUEUE_DATABASE: u8 = 2;
-const CLIENTS: u64 = 48;
-const VALUE_BYTES: u32 = 100;
+pub(crate) const QUEUE_DATABASE: u8 = 2;
+pub(crate) const CLIENTS: u64 = 48;
+pub(crate) const VALUE_BYTES: u32 = 100;
 const PIPELINE_DEPTH: usize = 16;
 const ROUTER_COUNTS: [u16; 4] = [1, 2, 4, 8];
 
-pub(super) const GET: &str = "GET key:#";
-pub(super) const SET: &str = "SET key:# VALUE";
+pub(crate) const GET: &str = "GET key:#";
+pub(crate) const SET: &str = "SET key:# VALUE";
 pub(super) const TRANSFER: &str = "MULTI;DECR from:#;INCR to:#;EXEC";
 const SHARED: [(&str, &str); 2] = [
     ("Shared queue", "MULTI;SADD queues mail;LPUSH queue:mail job;EXEC"),
     ("Shared counter", "MULTI;SET session:# x;INCR logins;EXEC"),
 ];
-const PIPELINES: [(&str, &[&str]); 5] = [
-    ("GETs", &[GET]),
-    ("SETs", &[SET]),
-    ("GETs and SETs", &[GET, SET]),
-    ("Hot keys", &[GET, SET, GET, SET, GET, SET, "GET key:?", "SET key:? VALUE"]),
-    ("SET and PUBLISH", &[SET, "PUBLISH changes key:="]),
-];
 
 /// Repeats the commands until they fill a pipeline.
-pub(super) fn pipeline(commands: &[&str]) -> String {
+pub(crate) fn pipeline(commands: &[&str]) -> String {
     let commands = Vec::from_iter(commands.iter().copied().cycle().take(PIPELINE_DEPTH));
     with_values(&commands.join(";"))
 }
@@ -47,7 +40,7 @@ fn with_values(request: &str) -> String {
 }
 
 /// Starts a cluster that holds the keys, and has them in its caches.
-pub(super) fn start_cluster(
+pub(crate) fn start_cluster(
     setup: &Setup<'_>,
     profile: &Profile,
     shards: u16,
@@ -140,19 +133,6 @@ impl Production {
         self.compare("MGET of ten keys", &[side("split", &split)?, side("atomic", &atomic)?], 0.5)
     }
 
-    pub(super) fn order(&self) -> anyhow::Result<Vec<Figure>> {
-        let per_key = self.routers("--pipeline-order=per-key")?;
-        let strict = self.routers("--pipeline-order=strict")?;
-        let mut figures = Vec::new();
-        for (label, commands) in PIPELINES {
-            let request = pipeline(commands);
-            let side = |name, routers| self.side(name, routers, requests(&request));
-            let sides = [side("per-key", &per_key)?, side("strict", &strict)?];
-            figures.extend(self.compare(label, &sides, 0.7)?);
-        }
-        Ok(figures)
-    }
-
     /// Spreads the same clients over more and more routers.
     pub(crate) fn by_routers(&self) -> anyhow::Result<Curves> {
         let [.., most] = ROUTER_COUNTS;
@@ -199,7 +179,7 @@ impl Production {
         let testbed = self.cluster.testbed()?;
         let is_shared = |request: &str| SHARED.iter().any(|(_, shared)| *shared == request);
         let is_contended = match work {
-            Work::Requests { request, .. } => is_shared(request) || request.contains('?'),
+            Work::Requests { request, .. } => is_shared(request),
             Work::Jobs(_) => false,
         };
         let name = name.to_owned();

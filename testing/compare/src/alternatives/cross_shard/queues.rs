@@ -17,6 +17,7 @@ pub(crate) enum Queue {
     Bullmq,
     Sidekiq,
     Rq,
+    Celery,
 }
 
 /// The process with a queue's producers and workers, which is killed on drop.
@@ -28,6 +29,7 @@ impl Queue {
             Self::Bullmq => "BullMQ",
             Self::Sidekiq => "Sidekiq",
             Self::Rq => "RQ",
+            Self::Celery => "Celery",
         }
     }
 
@@ -54,6 +56,12 @@ impl Queue {
     fn command(self) -> anyhow::Result<Command> {
         let sources = root().join(SOURCES);
         let installed = release::target_directory().join("compatibility");
+        let python = |script| {
+            let mut command =
+                bound_to_parent(installed.join("python_applications/venv/bin/python"));
+            command.arg(sources.join(script));
+            command
+        };
         let mut command;
         match self {
             Self::Bullmq => command = node("throughput.mjs")?,
@@ -62,10 +70,8 @@ impl Queue {
                 command.args("-c 25 -q first -q second -r".split(' '));
                 command.arg(sources.join("throughput.rb"));
             }
-            Self::Rq => {
-                command = bound_to_parent(installed.join("python_applications/venv/bin/python"));
-                command.arg(sources.join("throughput.py"));
-            }
+            Self::Rq => command = python("throughput.py"),
+            Self::Celery => command = python("throughput_celery.py"),
         }
         Ok(command)
     }

@@ -1,7 +1,7 @@
 //! Shell. Starts ringkv in the shape that Kubernetes runs, and a Valkey primary with two replicas.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::profile::{Profile, Router};
@@ -12,6 +12,7 @@ use crate::alternatives::measurement::Side;
 use crate::alternatives::programs::{Server, valkey};
 use crate::alternatives::replicated_writes::Protocol;
 use crate::alternatives::workload::Durability::Always;
+use crate::alternatives::workload::{Kind, Workload};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, output_of};
 use crate::redis_client::Connection;
@@ -19,59 +20,88 @@ use crate::redis_client::Connection;
 pub(super) const SHARDS: usize = 3;
 pub(super) const REPLICAS: u16 = Profile::PRODUCTION.replicas;
 pub(super) const ROUTERS: u16 = Profile::PRODUCTION.routers;
+pub(crate) const DEPLOYED_GET: Workload =
+    Workload { kind: Kind::Get, connections: 48, pipeline: 1, value_bytes: 200 };
 const CERTS_TIMEOUT: Duration = Duration::from_secs(10);
 const VALKEY_SETTINGS: &str = "--auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0";
 const VALKEY_TLS_SETTINGS: &str = "--tls-auth-clients no --tls-replication yes \
     --tls-cert-file ../../certificates/tls.crt --tls-key-file ../../certificates/tls.key \
     --tls-ca-cert-file ../../certificates/ca.crt";
 
-/// Both systems, which are stopped on drop.
-pub(super) struct Deployment {
-    /// ringkv, and then Valkey.
-    pub(super) sides: [Side; 2],
-    _routers: Vec<Router>,
-    _cluster: LocalCluster,
-    _servers: Vec<Server>,
+/// The systems under test, which are stopped on drop.
+#[derive(Default)]
+pub(crate) struct Deployment {
+    /// In the order in which they were added.
+    pub(crate) sides: Vec<Side>,
+    /// With TLS, all traffic is encrypted, except for loading the keys.
+    ca_file: Option<PathBuf>,
+    routers: Vec<Router>,
+    clusters: Vec<LocalCluster>,
+    servers: Vec<Server>,
 }
 
 impl Deployment {
-    /// With TLS, all traffic is encrypted, except for loading the keys.
+    /// Starts ringkv, and then Valkey.
     pub(super) fn start(setup: &Setup<'_>, threads: u16, has_tls: bool) -> anyhow::Result<Self> {
-        let certificates = setup.directory.join("certificates");
+        let mut deployment = Self::default();
+        if has_tls {
+            let certificates = setup.directory.join("certificates");
+            output_of(command(setup.program, CERTS_TIMEOUT).arg("certs").arg(&certificates))?;
+            fs::write(certificates.join("mode"), "accept")?;
+            deployment.ca_file = Some(certificates.join("ca.crt"));
+        }
+        deployment.add_ringkv("ringkv", setup, threads, "")?;
+        deployment.add_valkey(setup)?;
+        Ok(deployment)
+    }
+
+    /// Starts a cluster whose routers have these threads and options.
+    pub(crate) fn add_ringkv(
+        &mut self,
+        name: &'static str,
+        setup: &Setup<'_>,
+        threads: u16,
+        options: &str,
+    ) -> anyhow::Result<()> {
         let mut flags = format!(
             "--shards {SHARDS} --replication-factor {REPLICAS} --apart --durability always \
              --disk-reserve-bytes 1MiB"
         );
-        if has_tls {
-            output_of(command(setup.program, CERTS_TIMEOUT).arg("certs").arg(&certificates))?;
-            fs::write(certificates.join("mode"), "accept")?;
+        if self.ca_file.is_some() {
             flags.push_str(" --tls-dir ../certificates");
         }
-        let directory = setup.directory.join("ringkv");
+        let directory = setup.directory.join(name);
         let cluster = LocalCluster::start_like_pods(setup.program, &directory, &flags)?;
         let start_router = |_| {
-            let mut router = Router::spawn_beside(cluster.supervisor(), threads, "", &directory)?;
+            let mut router =
+                Router::spawn_beside(cluster.supervisor(), threads, options, &directory)?;
             router.wait_until_ready()?;
             anyhow::Ok(router)
         };
         let routers = (0..ROUTERS).map(start_router).collect::<anyhow::Result<Vec<_>>>()?;
-        let (servers, valkey_port) = start_valkey(setup.directory, has_tls)?;
-        let ca_file = certificates.join("ca.crt");
-        let protocol = |port| match has_tls {
-            true => Protocol::Tls { port, ca_file: ca_file.clone() },
-            false => Protocol::Plain,
-        };
-        let ringkv = Side {
-            protocol: protocol(cluster.port),
+        self.sides.push(Side {
+            protocol: self.protocol(cluster.port),
             client_ports: routers.iter().map(|router| router.resp).collect(),
             proxy_pids: routers.iter().map(Router::id).collect(),
-            ..Side::of("ringkv", &cluster)
-        };
-        let peer = Side {
-            client_ports: vec![valkey_port; routers.len()],
-            ..Side::group("Valkey", servers[0].port, &servers, protocol(valkey_port))
-        };
-        Ok(Self { sides: [ringkv, peer], _routers: routers, _cluster: cluster, _servers: servers })
+            ..Side::of(name, &cluster)
+        });
+        self.routers.extend(routers);
+        self.clusters.push(cluster);
+        Ok(())
+    }
+
+    pub(crate) fn add_valkey(&mut self, setup: &Setup<'_>) -> anyhow::Result<()> {
+        let (servers, port) = start_valkey(setup.directory, self.ca_file.is_some())?;
+        self.sides.push(Side {
+            client_ports: vec![port; ROUTERS.into()],
+            ..Side::group("Valkey", servers[0].port, &servers, self.protocol(port))
+        });
+        self.servers.extend(servers);
+        Ok(())
+    }
+
+    fn protocol(&self, port: u16) -> Protocol {
+        self.ca_file.clone().map_or(Protocol::Plain, |ca_file| Protocol::Tls { port, ca_file })
     }
 }
 

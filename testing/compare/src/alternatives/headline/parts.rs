@@ -9,7 +9,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use testkit::profile::Profile;
 
-use super::deployed::{Deployment, REPLICAS, ROUTERS, SHARDS};
+use super::deployed::{DEPLOYED_GET, Deployment, REPLICAS, ROUTERS, SHARDS};
 use super::results::{self, Ratio, Section, grouped};
 use super::scripts::{JOBS_PER_QUEUE, Jobs, PIPELINE, measure_bucket};
 use crate::alternatives::cached::{start_kvrocks, start_shard};
@@ -41,7 +41,6 @@ const PIPELINED_GET: Workload = Workload { pipeline: 16, ..GET };
 const PIPELINED_SET: Workload = Workload { kind: Kind::Set, ..PIPELINED_GET };
 /// The reads come first, because the writes displace what the warm-up has cached.
 const READS_AND_WRITES: [Workload; 4] = [PIPELINED_GET, GET, PIPELINED_SET, SET];
-const DEPLOYED_GET: Workload = Workload { connections: 48, value_bytes: 200, ..GET };
 /// Each with the most CPU time that it should take, as a multiple of Valkey's.
 const DEPLOYED: [(Workload, f64); 6] = [
     (DEPLOYED_GET, 2.5),
