@@ -3,6 +3,7 @@
 mod ahead;
 mod decoding;
 mod execution;
+mod passing;
 mod pressure;
 
 use std::future::poll_fn;
@@ -30,10 +31,12 @@ use super::held::{Held, is_cancelled_by_drain, wait_held};
 use super::lookahead::Lookahead;
 use super::memory::{ConnectionMemory, Eviction, StallTimer};
 use super::output::Output;
+use super::parked::Parked;
 use super::socket::{write, write_or_read};
 use super::wakeups::Mailbox;
 use crate::encryption::TLS_REQUIRED;
 use crate::executor::PublishedView;
+use passing::Unsynced;
 use pressure::Allowance;
 
 /// Minimum buffer space reserved for a read.
@@ -54,6 +57,7 @@ pub(super) struct Connection {
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     read_ahead: ReadAhead,
     output: Output,
+    unsynced: Unsynced,
     mailbox: Rc<Mailbox>,
     memory: ConnectionMemory,
     /// Total bytes received so far.
@@ -74,6 +78,8 @@ pub(super) struct Connection {
     retry_rx: watch::Receiver<()>,
     /// A command that cannot run yet. Later commands wait behind it.
     held: Option<Held>,
+    /// Commands that wait for a lock. Later commands pass them.
+    parked: Parked,
     /// Commands that were decoded while an earlier one waited for the disk.
     lookahead: Lookahead,
     /// No more commands are read, because the client has finished or violated the protocol.
@@ -108,6 +114,7 @@ impl Connection {
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),
             output: Output::default(),
+            unsynced: Unsynced::default(),
             mailbox: thread.mailboxes.open(session.client.id()),
             memory: ConnectionMemory::new(&thread.config.memory),
             n_read: 0,
@@ -116,6 +123,7 @@ impl Connection {
             starved: StallTimer::default(),
             retry_rx: thread.retry_tx.subscribe(),
             held: None,
+            parked: Parked::new(&thread.config.memory.shared),
             lookahead: Lookahead::default(),
             is_closing: false,
             is_draining: false,
@@ -134,10 +142,13 @@ impl Connection {
         let token = self.drain.clone();
         let mut draining = pin!(token.signaled());
         let mut input_deadline = Instant::now();
+        self.update_parking_room();
         loop {
             self.follow_drain(&mut input_deadline);
+            self.push_unsynced_replies();
             let turn = self.run_commands().await;
-            self.push_wakeups();
+            self.handle_wakeups();
+            self.push_unsynced_replies();
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
             self.memory.charge_replies(self.output.held_bytes());
@@ -145,12 +156,13 @@ impl Connection {
                 let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
                 return Box::pin(serving).await.map(|()| None);
             }
-            let is_room_again = matches!(turn, Turn::Full) && self.has_output_room();
-            if matches!(turn, Turn::Yield) || is_room_again {
+            let has_more = matches!(turn, Turn::Full) || self.has_woken_request();
+            if matches!(turn, Turn::Yield) || has_more && self.has_output_room() {
                 self.yield_turn().await?;
                 continue;
             }
-            if self.is_closing && self.held.is_none() && self.output.is_empty() {
+            let has_unsynced = !self.unsynced.is_empty();
+            if self.is_closing && self.held.is_none() && self.output.is_empty() && !has_unsynced {
                 return self.close().await;
             }
             if self.is_draining && self.is_idle() {
@@ -187,6 +199,7 @@ impl Connection {
                 }
                 () = wait_held(&self.thread, self.held.as_mut(), &mut self.retry_rx),
                     if is_held => self.retry_held().await,
+                synced = self.unsynced.wait(), if has_unsynced => synced?,
                 () = self.mailbox.filled.notified(), if self.session.is_router => {}
                 () = &mut draining, if !self.is_draining => {}
                 () = self.memory.wait(check_at), if watches_memory => {}
@@ -205,14 +218,6 @@ impl Connection {
         let before = self.input.len();
         self.read().await?;
         Ok(self.is_closing || self.input.len() != before)
-    }
-
-    /// Passes on the wake-ups that this connection's commands have caused, and queues its own.
-    fn push_wakeups(&mut self) {
-        self.thread.check_locks();
-        while let Some(wakeup) = self.mailbox.wakeups.borrow_mut().pop_first() {
-            self.output.push(0, 0, |out| wakeup.encode(out));
-        }
     }
 
     /// Lets other tasks run, and then gives a router's new commands the chance to overtake.
@@ -245,7 +250,9 @@ impl Connection {
     /// router is notified, and is expected to close the connection itself.
     fn start_drain(&mut self) {
         self.is_draining = true;
-        if self.held.take_if(|held| is_cancelled_by_drain(&held.hold)).is_some() {
+        self.update_parking_room();
+        let is_cancelled = self.held.take_if(|held| is_cancelled_by_drain(&held.hold)).is_some();
+        if is_cancelled || !self.parked.is_empty() {
             self.reject_for_drain();
         }
         if self.session.is_router {
@@ -253,8 +260,8 @@ impl Connection {
         }
     }
 
-    /// Rejects a held command during a drain. A router is notified that neither this command nor
-    /// any later one was executed, and resends them on its next connection.
+    /// Rejects a held or parked command during a drain. A router is notified that the commands
+    /// without a reply were not executed, and resends them on its next connection.
     fn reject_for_drain(&mut self) {
         if self.session.is_router {
             self.is_closing = true;

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
 use crate::commands::queued_answers::QueuedAnswers;
-use crate::commands::script_history::Trials;
 use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
 use crate::routing::wait_reason::WaitReason;
@@ -34,6 +33,8 @@ mod connection;
 mod entry;
 mod halt;
 mod in_flight;
+mod intake;
+mod marked_replies;
 mod memory;
 mod ordering;
 mod outcome;
@@ -42,6 +43,7 @@ mod pipeline;
 pub(crate) mod relocation;
 mod reply_mode;
 mod retry;
+mod round;
 mod routing;
 mod slow_command;
 mod submitted;
@@ -56,6 +58,7 @@ pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
 pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
+pub(crate) use ordering::{Conditions, Decision, Order, Run, Start, decide};
 pub(crate) use pipeline::Pipeline;
 use relocation::Departure;
 pub(crate) use reply_mode::ReplyMode;
@@ -111,7 +114,6 @@ pub(crate) struct ClientState {
     pub(super) in_flight: InFlight,
     pub(super) retry: Retry,
     pub(super) routing: Routing,
-    pub(super) trials: Trials,
     /// The router's own replies for the transactions in the pipeline, by sequence number.
     pub(super) answers: BTreeMap<u64, QueuedAnswers>,
     /// Set from the first attempt of a blocking command until its reply.
@@ -154,7 +156,6 @@ impl Client {
             in_flight: InFlight::default(),
             retry: Retry::default(),
             routing: Routing::new(thread.routing_generation(), thread.key_hash.get()),
-            trials: Trials::default(),
             answers: BTreeMap::new(),
             waiter: None,
             memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
@@ -205,15 +206,14 @@ impl Client {
         }
         let is_retried = !matches!(outcome, RequestOutcome::Reply(_) | RequestOutcome::Unknown(_));
         state.apply_outcome(sequence, part, outcome);
+        state.advance_round();
         if state.memory.is_counted() {
             state.accounting().finish_reply(sequence, is_retried);
         }
         let has_room = was_full && !state.buffers().is_at_limit();
         let has_output = !state.connection.output.is_empty();
-        let may_send = state.retry.is_stalled()
-            && (state.in_flight.count() == 0 || state.pipeline.starts_with_held_message());
         // After a dropped reply there is no flush, which would notice that the client is finished.
-        if may_send || has_room || (!has_output && state.pipeline.is_empty()) {
+        if state.may_retry() || has_room || (!has_output && state.pipeline.is_empty()) {
             self.wake();
         }
         has_output && !self.is_flush_queued.replace(true)
@@ -469,30 +469,5 @@ impl ClientState {
     /// Whether the client is stalled and has nothing in flight.
     pub(crate) fn may_retry(&self) -> bool {
         self.retry.is_stalled() && self.in_flight.count() == 0
-    }
-
-    /// Whether a limit keeps the client from accepting another command.
-    #[inline]
-    pub(crate) fn is_full(&self) -> bool {
-        self.memory.is_full(self.buffers())
-    }
-
-    /// Whether further input would have to be read ahead. A stalled client is still read a little,
-    /// to notice if it gives up.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.retry.is_stalled() && (self.waiter.is_some() || !self.connection.has_input_room())
-            || self.memory.pauses_input(self.buffers())
-    }
-
-    /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
-    /// router still reads ahead, because many clients send a whole pipeline before reading any
-    /// reply. It also reads ahead during a blocking command, to notice a disconnection.
-    pub(crate) fn may_read(&self) -> bool {
-        let may_read_ahead = || {
-            let awaits_memory = self.memory.is_waiting() && !self.connection.output.is_empty();
-            (self.buffers().has_unread_backlog() || awaits_memory || self.waiter.is_some())
-                && !self.buffers().is_read_ahead_full()
-        };
-        self.connection.is_open() && (!self.is_paused() || may_read_ahead())
     }
 }

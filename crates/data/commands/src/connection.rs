@@ -28,6 +28,10 @@ pub struct Session {
     /// Whether that is only the least that the router accepts, which protects writes. Reads are
     /// then left to the router.
     pub is_reply_limit_assumed: bool,
+    /// Whether that router accepts replies out of turn.
+    pub numbers_replies: bool,
+    /// The size of the largest request that the connection has room to park, in bytes.
+    pub parking_bytes: usize,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
@@ -53,6 +57,8 @@ impl Session {
             is_router: false,
             max_reply_bytes: usize::MAX,
             is_reply_limit_assumed: false,
+            numbers_replies: false,
+            parking_bytes: 0,
             receipts: None,
             n_requests: 0,
             request_number: 0,
@@ -74,6 +80,11 @@ impl Session {
     #[inline]
     pub fn has_documents(&self) -> bool {
         self.header.as_ref().map_or(self.has_documents, |header| header.has_documents)
+    }
+
+    /// Whether the running request, which is `command`, may wait in the shard while others pass it.
+    pub fn may_park(&self, command: &Command) -> bool {
+        self.numbers_replies && command.raw().len() <= self.parking_bytes
     }
 
     /// The protocol in which replies are encoded.
@@ -99,6 +110,7 @@ impl Session {
         self.client.unlock();
         self.max_reply_bytes = hello.reply_limit();
         self.is_reply_limit_assumed = hello.max_reply_bytes.is_none();
+        self.numbers_replies = hello.numbers_replies;
         self.is_router = true;
     }
 
@@ -112,6 +124,7 @@ impl Session {
     ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
+            self.numbers_replies = false;
             self.blocked_ranges = RangeSet::default();
         }
         self.client.execute(id, command, now_ms, check)

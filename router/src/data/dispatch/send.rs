@@ -29,7 +29,7 @@ use crate::routing::wait_reason::WaitReason;
 
 /// The result of trying to send one command of a pipeline.
 pub(super) enum SendResult {
-    /// The command has nothing left to send, or is a message that later commands may pass.
+    /// The command has nothing left to send.
     Sent,
     /// The command failed or finished its script lookup, so the pipeline has changed.
     Advanced,
@@ -101,7 +101,7 @@ impl<'a> Sender<'a> {
                 {
                     let frame = worker.thread.scripts.frame_with_libraries(request);
                     upstream.send(&header, &frame, to, *writes, now);
-                } else if let Scope::Script(_) | Scope::Trial(_) = scope
+                } else if let Scope::Script(_) = scope
                     && !wait.as_ref().is_some_and(|wait| may_have_missed(&wait.reason))
                     && let Some(frame) = upstream.abbreviate(frame, pinned.as_deref())
                 {
@@ -111,9 +111,6 @@ impl<'a> Sender<'a> {
                     upstream.send(&header, &full_frame(frame, pinned.as_deref()), to, *writes, now);
                 }
                 *sent = true;
-                if let Scope::Script(_) = scope {
-                    self.in_flight.add_script(*point);
-                }
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
                 let (groups, result) = group_by_shard(gather, self.ctx, trust_table, for_reads);
@@ -126,11 +123,37 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
+    /// Sends a read for one shard as a part of the round with marks.
+    #[inline]
+    pub(super) fn send_marked(
+        mut self,
+        entry: &mut PipelineEntry,
+        trust_table: bool,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = self.ctx;
+        let mut header = self.header(entry);
+        let Work::One { frame, point, scope, sent, .. } = &mut entry.work else { return Ok(()) };
+        let ResolvedOwner { shard, upstream, .. } = worker.owner(*point, trust_table)?;
+        let upstream = upstream.connection_for(self.in_flight.choose_read_connections(false));
+        upstream.check(*point, client, true)?;
+        let marks = &worker.thread.marks;
+        header.point = *point;
+        header.is_key_point = *scope == Scope::Key;
+        header.is_alone = true;
+        header.is_repeat = entry.marking.is_counted;
+        header.since = Some(marks.borrow().since(shard));
+        header.wants_mark = self.in_flight.join_round().asks(shard);
+        upstream.send(&header, frame, self.start_request(shard), false, now);
+        *sent = true;
+        entry.marking.enter_round();
+        Ok(())
+    }
+
     /// Sends keys of a multi-key command, in one request for each shard.
     fn send_keys(mut self, gather: &mut Gather, groups: Groups, mut header: Header) {
         header.is_independent = self.in_flight.count() == 0;
         for (upstream, keys) in groups.into_values() {
-            if keys.len() > 1 {
+            if keys.len() > 1 && !gather.is_atomic() {
                 let points = keys.iter().map(|key| gather.point(*key));
                 points.for_each(|point| self.in_flight.add_key(point, gather.writes()));
             }

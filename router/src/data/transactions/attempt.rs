@@ -36,6 +36,7 @@ use super::scheduler::{Batch, HolderId, PATIENCE};
 use crate::error_replies::{MORE_MEMORY, error_reply};
 use crate::routing::table::ShardIndex;
 use modes::{Modes, yield_key};
+pub(super) use modes::{options, yields_to_nominees};
 
 /// The size of a record in a response, apart from its value.
 const ITEM_BYTES: usize = 64;
@@ -124,7 +125,7 @@ impl<'a> Attempt<'a> {
             standings: vec![Cell::new(Standing::Unasked); routes.peers.len()],
             routes,
             withheld: RefCell::default(),
-            options: modes::options(service, batch),
+            options: options(service, batch),
             modes: RefCell::new(Modes::of(batch)),
         }
     }
@@ -147,7 +148,7 @@ impl<'a> Attempt<'a> {
 
     /// Whether starting over voluntarily cannot starve a request.
     pub(super) fn may_yield(&self) -> bool {
-        self.jobs().all(|job| job.n_failures < MAX_YIELDS)
+        may_yield(self.batch)
     }
 
     fn budget(&self) -> Budget {
@@ -240,7 +241,9 @@ impl<'a> Attempt<'a> {
         }
         let frame_bytes: usize = parts.values().flat_map(|it| &it.writes).map(write_bytes).sum();
         reserve(memory, rehearsal_bytes + frame_bytes)?;
-        Ok((verdicts, Commit::new(parts.into_values().collect(), messages, origins)))
+        let message_key = self.jobs().find_map(|job| job.request.message_key());
+        let home = message_key.and_then(|key| parts.remove(&self.routes.index(key.point())?));
+        Ok((verdicts, Commit::with_home(home, parts.into_values().collect(), messages, origins)))
     }
 
     /// Gets what a rehearsal needs, which holds `held_bytes` of memory. It is `None` while it waits
@@ -437,6 +440,10 @@ impl<'a> Attempt<'a> {
             None => AbortReason::Retry(cause),
         }
     }
+}
+
+fn may_yield(batch: &Batch<Job>) -> bool {
+    batch.entries.iter().all(|entry| entry.job.n_failures < MAX_YIELDS)
 }
 
 /// See [`Rehearsal::needing`]. On another thread, a rehearsal waits only for its first request.
