@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, is_optimized};
 use e2e::network::Party;
-use e2e::resp::Client;
+use e2e::resp::{Client, Reply, frame};
 use e2e::{inventory, scenario, wait};
 use shell::rng::SplitMix64;
 use testkit::profile::{Costs, Profile, Volumes};
@@ -19,6 +19,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// Stands for 1,024 digits that are new in each attempt, because the stream to followers is
 /// compressed.
 const RANDOM_VALUE: &str = "<random>";
+const TRANSFER: &str = "redis.call('decr',KEYS[1])redis.call('incr',KEYS[2])";
 
 /// Unoptimized, the profile's sixteen processes miss their timeouts on a small, busy machine.
 fn can_run(profile: &Profile) -> bool {
@@ -47,9 +48,17 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
         let get = require_cost(&cluster, &format!("GET {one}"), 1, 0).await?;
         ensure!(set.request_bytes > 1_000 && get.request_bytes > 1_000, "{set:?}, {get:?}");
         ensure!(set.network_bytes > set.request_bytes + 1_000, "no follower got it: {set:?}");
-        require_cost(&cluster, &format!("MGET {one} {other}"), 1, 0).await?;
-        require_cost(&cluster, &format!("COPY {one} {other} REPLACE"), 3, 1).await?;
-        require_cost(&cluster, &format!("MSET {one} 1 {other} 2"), 3, 2).await?;
+        for (request, round_trips, commits) in [
+            (format!("MGET {one} {other}"), 1, 0),
+            (format!("GET {one};GET {other}"), 1, 0),
+            (format!("COPY {one} {other} REPLACE"), 3, 1),
+            (format!("MSET {one} 1 {other} 2"), 1, 2),
+            (format!("INCR {one};GET {other};INCR {other}"), 1, 2),
+            (format!("MULTI;DECR {one};INCR {other};EXEC"), 1, 2),
+            (format!("EVAL {TRANSFER} 2 {one} {other}"), 3, 2),
+        ] {
+            require_cost(&cluster, &request, round_trips, commits).await?;
+        }
         cluster.kill_all().await
     })
 }
@@ -88,8 +97,12 @@ fn followers_receive_a_fraction_of_the_pages_that_a_stream_logs() -> anyhow::Res
     })
 }
 
-/// Repeats a command until no background work adds to its cost, and returns that cost. A commit is
-/// an fsync on a quorum of two replicas, and possibly on the third.
+/// Repeats a pipeline, whose commands are separated by semicolons, until nothing adds to its cost,
+/// and returns that cost. Background work does, and so do a worker's first units, which open its
+/// connections and measure the shards' clocks.
+///
+/// A commit is an fsync on a quorum of two replicas, and possibly on the third. The commits of one
+/// round trip run in parallel.
 async fn require_cost(
     cluster: &LocalCluster,
     command: &str,
@@ -102,11 +115,13 @@ async fn require_cost(
     let (cost, elapsed) = wait::poll(command, SETTLE_TIMEOUT, MAX_PAUSE, async || {
         let value = String::from_iter((0..64).map(|_| format!("{:016x}", random.next_u64())));
         let command = command.replace(RANDOM_VALUE, &value);
+        let encode = |line: &str| frame(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        let frames = Vec::from_iter(command.split(';').map(encode));
         let before = testbed.costs()?;
         let started = Instant::now();
-        let reply = client.words(&command).await?;
+        let replies = client.exchange(&frames).await?;
         let cost = testbed.costs()? - before;
-        ensure!(!reply.starts_with('-'), "{reply}");
+        ensure!(!replies.iter().any(|(it, _)| matches!(it, Reply::Error(_))), "{replies:?}");
         ensure!(cost.round_trips <= round_trips.into(), "{cost:?}");
         ensure!(cost.fsyncs <= u64::from(3 * commits), "{cost:?}");
         Ok((cost, started.elapsed()))
@@ -115,7 +130,7 @@ async fn require_cost(
     ensure!(cost.round_trips == u64::from(round_trips), "{command}: {cost:?}");
     ensure!(cost.fsyncs >= u64::from(2 * commits), "{command}: {cost:?}");
     let Profile { round_trip, fsync, .. } = Profile::PRODUCTION.stretched(STRETCH);
-    let delays = round_trip * round_trips + (round_trip + fsync) * commits;
+    let delays = round_trip * round_trips + (round_trip + fsync) * commits.min(round_trips);
     ensure!(elapsed >= delays, "{command} has bypassed a delay: {elapsed:?}");
     Ok(cost)
 }
