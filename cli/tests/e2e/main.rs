@@ -38,6 +38,7 @@ mod rollback_window;
 mod scripts;
 mod self_test;
 mod settings;
+mod shard_outage;
 mod storm;
 mod tls;
 mod tracking;
