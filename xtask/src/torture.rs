@@ -8,7 +8,7 @@ use stages::{Build, Options, Report, packages};
 use crate::releases::PREVIOUS;
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
-const CASES: [&str; 14] = [
+const CASES: [&str; 16] = [
     "--nemesis none --no-scale",
     "--nemesis kill --no-scale",
     "--nemesis pause --no-scale",
@@ -23,6 +23,9 @@ const CASES: [&str; 14] = [
     "--nemesis kill,pause --copies 3 --in-memory --failovers 4 --clients 2",
     "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
     "--nemesis kill,pause,partition --production",
+    "--pipelines --nemesis kill,pause,partition,half-open --faults 6 --rounds 2",
+    "--pipelines --nemesis kill,pause --copies 3 --in-memory --faults 50 --round-seconds 30 \
+     --total-faults 200 --rounds 200 --minutes 60",
 ];
 /// The indexes of the cases of a short run. Partitions of three replicas need the complete build:
 /// an unoptimized harness cannot relay the traffic of eighteen processes in time.

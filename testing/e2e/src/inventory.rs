@@ -87,10 +87,19 @@ pub async fn require_exact_placement(
     cluster: &LocalCluster,
     keys: BTreeSet<String>,
 ) -> anyhow::Result<()> {
+    require_placement_beside(cluster, keys, 0).await
+}
+
+/// Like [`require_exact_placement`], for a cluster that also holds this many hidden keys.
+pub(crate) async fn require_placement_beside(
+    cluster: &LocalCluster,
+    keys: BTreeSet<String>,
+    n_hidden: u64,
+) -> anyhow::Result<()> {
     wait::until("every disk holds its own keys and no others", DELETE_TIMEOUT, async || {
         // Cached scripts are stored as records too.
         cluster.client().await?.words("SCRIPT FLUSH").await?;
-        require_placement_now(cluster, keys.clone()).await
+        compare_placement(cluster, keys.clone(), n_hidden).await
     })
     .await
 }
@@ -103,6 +112,14 @@ pub async fn require_exact_placement(
 pub async fn require_placement_now(
     cluster: &LocalCluster,
     keys: BTreeSet<String>,
+) -> anyhow::Result<()> {
+    compare_placement(cluster, keys, 0).await
+}
+
+async fn compare_placement(
+    cluster: &LocalCluster,
+    keys: BTreeSet<String>,
+    mut n_hidden: u64,
 ) -> anyhow::Result<()> {
     let membership = cluster.membership().await?;
     let owners = assignment(&membership.document)?;
@@ -118,10 +135,11 @@ pub async fn require_placement_now(
         let count = count(&addresses.http).await?;
         let (keys, records) = (count.keys, count.records);
         ensure!(
-            keys == expected.len() as u64 && records == keys,
+            keys == expected.len() as u64 && records <= keys + n_hidden,
             "{name} holds {keys} keys in {records} records, expected {}",
             expected.len()
         );
+        n_hidden -= records - keys;
         let mut client = Client::connect(&addresses.resp).await.with_context(|| name.clone())?;
         let found = list(&mut client, &owners, name).await.with_context(|| name.clone())?;
         ensure!(

@@ -2,7 +2,8 @@
 //! do, records every operation, and checks the history afterwards.
 //!
 //! The harness does not use the code under test to parse or check replies. It does use [`ring`]
-//! to compute the expected owner of each key, and the product's types for the shards' admin API.
+//! to compute the expected owner of each key, [`rdb`] to read backups, and the product's types for
+//! the shards' admin API.
 
 pub mod archiver;
 pub mod canonical;
@@ -20,6 +21,7 @@ pub mod inventory;
 pub mod key_groups;
 pub mod load;
 pub mod outage;
+pub mod pipelines;
 pub mod process;
 pub mod redis_server;
 pub mod releases;

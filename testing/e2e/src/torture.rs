@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Parser;
-use testkit::profile::Profile;
+use testkit::profile::{Profile, Router};
 
-use crate::cluster::{self, LocalCluster};
+use crate::cluster::{self, LocalCluster, ROUTER_THREADS};
 use crate::disk::Disk;
-use crate::network::{Network, REACHED_AT};
+use crate::network::{Network, Party, REACHED_AT};
 use inject::Injector;
 use plan::{ClusterPlan, Nemesis, Options, ROUNDS_PER_CLUSTER};
 use report::Summary;
@@ -62,6 +62,7 @@ impl Campaign {
     fn stopped(&self) -> bool {
         self.started.elapsed().as_secs_f64() >= self.options.minutes * 60.0
             || self.summary.rounds >= self.options.rounds
+            || self.summary.faults.values().sum::<u64>() >= self.options.total_faults
     }
 
     /// Creates a cluster and runs its rounds, stopping at the first violation.
@@ -142,6 +143,10 @@ impl Campaign {
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
         let gets_full = nemeses.contains(&Nemesis::FullDisk);
+        ensure!(
+            !(gets_full && self.options.pipelines),
+            "omit --pipelines or the full-disk nemesis"
+        );
         if gets_full || self.options.in_memory {
             let place = home.join("disk");
             fs::create_dir(&place)?;
@@ -164,6 +169,16 @@ impl Campaign {
         let injector = Injector { network, disk, upgrade, active: BTreeMap::new() };
         injector.launch(&mut cluster)?;
         cluster.wait_ready().await?;
+        if self.options.pipelines && !self.options.production {
+            let supervisor = cluster.process_of(&Party::Coordinator)?;
+            for _ in 1..Profile::PRODUCTION.routers {
+                let logs = cluster.data.join("logs");
+                let mut router = Router::spawn_beside(supervisor, ROUTER_THREADS, "", &logs)?;
+                injector.network.add_router(router.id());
+                router.wait_until_ready()?;
+                cluster.extra_routers.push(router);
+            }
+        }
         Ok((cluster, injector))
     }
 

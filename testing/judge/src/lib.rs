@@ -5,6 +5,7 @@ pub mod append;
 pub mod client_error;
 pub mod key_group;
 pub mod operation;
+pub mod pipelines;
 pub mod random;
 pub mod register;
 pub mod serializable;

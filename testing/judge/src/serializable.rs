@@ -148,8 +148,40 @@ pub fn check_prefix(history: &[Transaction], has_refusals: bool) -> Result<(), S
     Ok(())
 }
 
+/// Checks that a snapshot has a prefix of each connection's writes, under the strict order. Beside
+/// a write, it must have the earlier ones of its pipeline, and all that were acknowledged before it
+/// was sent.
+///
+/// # Errors
+/// Describes the first violation.
+pub fn check_snapshot_prefix(history: &[Transaction], snapshot: &Snapshot) -> Result<(), String> {
+    let has_token = |(key, token)| snapshot.action.get(&key).is_some_and(|it| it.contains(&token));
+    let is_saved = |it: &&Transaction| it.action.appends().any(has_token);
+    let is_missing = |it: &&Transaction| {
+        it.action.outcome != Outcome::Refused && it.action.appends().any(|it| !has_token(it))
+    };
+    let in_pipeline =
+        history.chunk_by(|one, next| one.called == next.called).find_map(|pipeline| {
+            let mut rest = pipeline.iter();
+            rest.find(is_missing).zip(rest.find(is_saved))
+        });
+    let in_real_time =
+        history.iter().filter(is_saved).max_by_key(|it| it.called).and_then(|last| {
+            let precedes = |it: &&Transaction| {
+                it.action.outcome == Outcome::Committed && it.replied < last.called
+            };
+            history.iter().filter(precedes).find(is_missing).zip(Some(last))
+        });
+    match in_pipeline.or(in_real_time) {
+        Some((missing, saved)) => {
+            Err(format!("the snapshot at {} has {saved:?}, but not {missing:?}", snapshot.called))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Returns the longest read of each key. All others must be prefixes of it.
-fn longest_reads<'a>(
+pub(crate) fn longest_reads<'a>(
     history: &'a [Transaction],
     snapshots: &'a [Snapshot],
 ) -> Result<BTreeMap<Key, &'a [Token]>, String> {

@@ -85,7 +85,7 @@ impl Network {
     }
 
     /// Registers a router that the supervisor has not started.
-    pub(crate) fn add_router(&self, id: u32) {
+    pub fn add_router(&self, id: u32) {
         if let Ok(mut lookup) = self.shared.lookup.lock() {
             lookup.routers.push(id);
         }

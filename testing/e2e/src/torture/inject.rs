@@ -12,7 +12,7 @@ use crate::cluster::LocalCluster;
 use crate::disk::Disk;
 use crate::network::{Network, Party, Rule, Rules};
 use crate::outage;
-use crate::process::{Signal, send};
+use crate::process::{Signal, children_of, send};
 
 /// The size of the disk while no full-disk fault is active.
 pub(super) const DISK_SIZE: &str = "6G";
@@ -27,7 +27,7 @@ pub(super) struct Injector {
 
 pub(super) enum Active {
     Over,
-    Paused(u32),
+    Paused(Vec<u32>),
     Broken(Vec<Rule>),
     Full,
     /// The fault lasts until the tracer is dropped.
@@ -60,6 +60,20 @@ impl Injector {
                 self.launch(cluster)?;
                 (Active::Over, format!("kill -9 of {text}"), vec![outage::Victim::Everything])
             }
+            Fault::Kill(Victim::ExtraRouter(index)) | Fault::Pause(Victim::ExtraRouter(index)) => {
+                let index = index as usize % cluster.extra_routers.len().max(1);
+                let router = cluster.extra_routers.get_mut(index).context("no extra router")?;
+                let active = if matches!(fault, Fault::Kill(_)) {
+                    router.kill_and_restart()?;
+                    self.network.add_router(router.id());
+                    Active::Over
+                } else {
+                    send(router.id(), Signal::STOP)?;
+                    Active::Paused(vec![router.id()])
+                };
+                // The clients whose errors need an explanation use only the supervised router.
+                (active, format!("{:?} of extra router {index}", fault.nemesis()), vec![])
+            }
             Fault::Kill(victim) | Fault::Stop(victim) | Fault::Pause(victim) => {
                 let party = party(victim, shards);
                 let signal = match fault {
@@ -71,8 +85,14 @@ impl Injector {
                 // A process that is restarting counts as killed.
                 let id = id.and_then(|id| send(id, signal).map(|()| id)).ok();
                 let missed = if id.is_some() { "" } else { " (not running)" };
-                let active =
-                    id.filter(|_| signal == Signal::STOP).map_or(Active::Over, Active::Paused);
+                let active = id.filter(|_| signal == Signal::STOP).map_or(Active::Over, |id| {
+                    // A host's replicas are its children. Those of the supervisor keep running.
+                    let is_host = matches!(party, Party::Host(_));
+                    let replicas = if is_host { children_of(id) } else { Vec::new() };
+                    let replicas = replicas.iter().map(|replica| replica.id);
+                    let paused = replicas.filter(|id| send(*id, Signal::STOP).is_ok());
+                    Active::Paused(paused.chain([id]).collect())
+                });
                 (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, shards))
             }
             Fault::Link { from, to, is_mutual, effect } => {
@@ -110,8 +130,7 @@ impl Injector {
     /// Heals an active fault.
     pub(super) fn heal(&mut self, number: usize) -> anyhow::Result<()> {
         match self.active.remove(&number) {
-            // The process may have been killed in the meantime.
-            Some(Active::Paused(id)) => drop(send(id, Signal::CONT)),
+            Some(Active::Paused(ids)) => resume(&ids),
             Some(Active::Full) if !self.active.values().any(|it| matches!(it, Active::Full)) => {
                 self.disk.as_ref().context("there is no small disk")?.resize(DISK_SIZE)?;
             }
@@ -131,8 +150,8 @@ impl Injector {
     /// Resumes all paused processes, so that they can exit.
     fn resume_all(&self) {
         for active in self.active.values() {
-            if let Active::Paused(id) = active {
-                let _ = send(*id, Signal::CONT);
+            if let Active::Paused(ids) = active {
+                resume(ids);
             }
         }
     }
@@ -146,6 +165,13 @@ impl Injector {
     }
 }
 
+fn resume(processes: &[u32]) {
+    for id in processes {
+        // The process may have been killed in the meantime.
+        let _ = send(*id, Signal::CONT);
+    }
+}
+
 fn delay_fsyncs(process: u32, delay_ms: u32) -> anyhow::Result<Child> {
     let mut strace = Command::new("strace");
     strace.args(["-qqf", "-o/dev/null", "-etrace=fsync,fdatasync", &format!("-p{process}")]);
@@ -155,7 +181,7 @@ fn delay_fsyncs(process: u32, delay_ms: u32) -> anyhow::Result<Child> {
 
 fn party(victim: Victim, shards: &[String]) -> Party {
     match victim {
-        Victim::Router => Party::Router,
+        Victim::Router | Victim::ExtraRouter(_) => Party::Router,
         Victim::Coordinator => Party::Coordinator,
         Victim::Shard(number) => {
             let name = shards.get(number as usize % shards.len().max(1));

@@ -32,6 +32,9 @@ pub(super) struct Options {
     /// The maximum number of rounds.
     #[arg(long, default_value_t = u32::MAX)]
     pub(super) rounds: u32,
+    /// Start no new round after this many faults.
+    #[arg(long, default_value_t = u64::MAX)]
+    pub(super) total_faults: u64,
     /// The seed for all random choices.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
@@ -74,6 +77,11 @@ pub(super) struct Options {
     /// traffic and fsyncs. Requires strace, and excludes the faults of disks.
     #[arg(long, conflicts_with_all = ["upgrade_from", "in_memory"])]
     pub(super) production: bool,
+    /// Also send mixed pipelines through three routers, and take backups. Checks the strict order,
+    /// and that each backup has a prefix of every connection's writes. Any router may be killed or
+    /// paused, and so may a whole host. Excludes the full-disk nemesis.
+    #[arg(long, conflicts_with = "upgrade_from")]
+    pub(super) pipelines: bool,
     /// The number of clients.
     #[arg(long, default_value_t = 8)]
     pub(super) clients: u16,
@@ -116,6 +124,8 @@ pub(super) enum Victim {
     /// The host of the process at this index. Without replication, the shard itself.
     Host(u32),
     Router,
+    /// The router at this index among those that the supervisor has not started.
+    ExtraRouter(u32),
     /// The supervisor, in which the coordinator runs.
     Coordinator,
 }
@@ -274,6 +284,13 @@ impl Options {
         Some(match random.one_of(&self.nemesis) {
             Nemesis::None => return None,
             Nemesis::Stop => Fault::Stop(Victim::Shard(random.below(64))),
+            Nemesis::Kill if self.pipelines && random.once_in(3) => {
+                Fault::Kill(Victim::ExtraRouter(random.below(64)))
+            }
+            Nemesis::Pause if self.pipelines && random.once_in(2) => {
+                let number = random.below(64);
+                Fault::Pause(*random.one_of(&[Victim::ExtraRouter(number), Victim::Host(number)]))
+            }
             Nemesis::Kill if random.once_in(6) => Fault::KillAll,
             Nemesis::Kill => Fault::Kill(match victim(random) {
                 Victim::Shard(number) if number % 3 == 0 => Victim::Host(number / 3),

@@ -18,6 +18,8 @@ pub(super) struct Summary {
     pub(super) operations: u64,
     /// Keys whose history was checked.
     pub(super) keys: usize,
+    /// Backups whose contents were checked.
+    pub(super) backups: u64,
     /// Accepted scaling requests.
     pub(super) changes: u64,
     pub(super) faults: BTreeMap<Nemesis, u64>,
@@ -37,13 +39,15 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} s: {} rounds on {} clusters, {} operations, {} keys checked, {} scaling requests, \
-             faults {:?}, errors {:?}, {} of {} connections unknown, {} violations",
+            "{} s: {} rounds on {} clusters, {} operations, {} keys and {} backups checked, \
+             {} scaling requests, faults {:?}, errors {:?}, {} of {} connections unknown, \
+             {} violations",
             self.seconds,
             self.rounds,
             self.clusters,
             self.operations,
             self.keys,
+            self.backups,
             self.changes,
             self.faults,
             self.errors,

@@ -26,6 +26,7 @@ use crate::cluster::LocalCluster;
 use crate::history::{History, Violation, unix_ms};
 use crate::key_groups::GroupClients;
 use crate::outage::{Outage, Victim, unexplained};
+use crate::pipelines::PipelineClients;
 use crate::resp::{Reply, frame};
 use crate::status::Status;
 use crate::transfers::Transfers;
@@ -51,6 +52,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Before each round, one in this many keys from earlier rounds is deleted.
 const DELETE_ONE_IN: usize = 3;
+/// The hidden keys in which backups record their lineage and the latest of them.
+const KEYS_OF_BACKUPS: u64 = 2;
 /// The maximum number of unexplained errors in one message.
 const MAX_SHOWN: usize = 5;
 
@@ -131,6 +134,7 @@ pub(super) async fn run(
     let clients = Clients::start(plan, &ctx.cluster.resp, &history);
     let transfers = Transfers::start(&ctx.cluster.resp);
     let groups = GroupClients::start(ctx.cluster.routers(), seed);
+    let pipelines = options.pipelines.then(|| PipelineClients::start(ctx.cluster, seed));
     let mut outages = match options.failovers {
         0 => drive(ctx, options, round).await?,
         _ => failovers::drive(ctx, options, round).await?,
@@ -142,6 +146,12 @@ pub(super) async fn run(
     settle_result?;
     ctx.summary.operations += transfers.stop().await.context("transfers")?;
     ctx.summary.operations += groups.stop().await.context("multi-key commands")?;
+    if let Some(pipelines) = pipelines {
+        let checked = pipelines.stop().await.context("pipelines")?;
+        ctx.timeline.log(&format!("pipelines: {checked:?}"));
+        ctx.summary.operations += checked.requests;
+        ctx.summary.backups += checked.backups;
+    }
 
     // Let all TTLs run out, so that later reads return the same values.
     tokio::time::sleep(MAX_TTL).await;
@@ -157,7 +167,8 @@ pub(super) async fn run(
     ctx.timeline.log(&format!("lasting outages, none of them green: {n_outages}"));
     verify_all_rounds(ctx, found).await?;
     let keys = ctx.expected.live.keys().chain(&ctx.expected.counters).cloned().collect();
-    inventory::require_exact_placement(ctx.cluster, keys).await?;
+    let n_hidden = if options.pipelines { KEYS_OF_BACKUPS } else { 0 };
+    inventory::require_placement_beside(ctx.cluster, keys, n_hidden).await?;
     Ok(())
 }
 

@@ -71,6 +71,20 @@ fn a_snapshot_has_whole_transactions_and_what_they_have_read() {
 }
 
 #[test]
+fn a_snapshot_has_a_prefix_of_each_connection() {
+    let passes = |first, called, keys: &[Key]| {
+        let history = [at(1, first, &[append(0, 0)]), at(called, Committed, &[append(1, 1)])];
+        let action = keys.iter().map(|&key| (key, vec![key])).collect();
+        check_snapshot_prefix(&history, &Snapshot { action, called: 1, replied: 40 }).is_ok()
+    };
+    for called in [1, 20] {
+        assert!([&[][..], &[0], &[0, 1]].iter().all(|keys| passes(Committed, called, keys)));
+        assert!(!passes(Committed, called, &[1]) && passes(Refused, called, &[1]));
+    }
+    assert!(passes(Committed, 2, &[1]) && !passes(Unknown, 1, &[1]));
+}
+
+#[test]
 fn times_must_rise_in_the_serial_order() {
     let passes = |time| {
         let writer = at(1, Committed, &[append(0, 1), (0, Access::Time(5))]);

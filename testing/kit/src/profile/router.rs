@@ -12,13 +12,14 @@ use crate::ports::free_port;
 use crate::process::children_of;
 use crate::wait::{TIMEOUT, try_until};
 
-/// A router process, which is killed on drop. Nothing restarts it.
+/// A router process, which is killed on drop. No supervisor restarts it.
 #[derive(Debug)]
 pub struct Router {
     /// The port for Redis clients.
     pub resp: u16,
     /// The HTTP port.
     pub http: u16,
+    command: Command,
     child: Child,
     log: PathBuf,
 }
@@ -58,7 +59,19 @@ impl Router {
         let output = File::options().create(true).append(true).open(&log)?;
         // The router exits when this pipe closes, so it cannot outlive the test.
         command.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output);
-        Ok(Self { resp, http, child: command.spawn().context("cannot start a router")?, log })
+        let child = command.spawn().context("cannot start a router")?;
+        Ok(Self { resp, http, command, child, log })
+    }
+
+    /// Kills the router, and starts another on the same ports without waiting until it serves.
+    ///
+    /// # Errors
+    /// Fails if the new one cannot be started.
+    pub fn kill_and_restart(&mut self) -> anyhow::Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        self.child = self.command.spawn().context("cannot start a router")?;
+        Ok(())
     }
 
     /// The process ID.
