@@ -38,6 +38,8 @@ pub struct Scripts {
     supervisor: Arc<Supervisor>,
     /// The time that the current request's earlier scripts have used.
     used: Duration,
+    /// Set while the request is a [trial](Self::start_trial).
+    trial_limit: Option<Duration>,
 }
 
 /// The state of one script invocation.
@@ -64,12 +66,19 @@ impl Scripts {
             libraries: LibraryCache::default(),
             supervisor,
             used: Duration::ZERO,
+            trial_limit: None,
         }
     }
 
     /// Starts a request, whose scripts share a time limit.
     pub const fn start_request(&mut self) {
-        self.used = Duration::ZERO;
+        (self.used, self.trial_limit) = (Duration::ZERO, None);
+    }
+
+    /// Starts a request that can also run elsewhere. After `limit` of CPU time, its script ends
+    /// with [`CommandError::Interrupted`], and without a penalty.
+    pub const fn start_trial(&mut self, limit: Duration) {
+        (self.used, self.trial_limit) = (Duration::ZERO, Some(limit));
     }
 
     pub(crate) fn supervisor(&self) -> &Supervisor {
@@ -150,8 +159,9 @@ impl Scripts {
             aborted: None,
             refusal: None,
         };
+        let trial_limit = self.trial_limit.unwrap_or(Duration::MAX);
         let outcome = self.interpreter.with(|interpreter| {
-            interpreter.set_time_limit(short_limit.unwrap_or(max_time));
+            interpreter.set_time_limit(short_limit.unwrap_or(max_time).min(trial_limit));
             interpreter.set_memory_limit(heap_bytes);
             if let Some(seed) = run.backend.script_seed() {
                 interpreter.seed(seed);
@@ -173,6 +183,9 @@ impl Scripts {
             }
             Ok(reply) => Ok(reply),
             Err(text) => match run.aborted.unwrap_or_else(|| CommandError::limit(text)) {
+                CommandError::Limit(_) if self.used >= trial_limit => {
+                    Err(CommandError::Interrupted)
+                }
                 error @ CommandError::Limit(_) => Err(script.abort(error, self.used, max_time)),
                 error => Err(error),
             },

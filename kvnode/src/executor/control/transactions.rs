@@ -71,17 +71,21 @@ impl Executor {
     /// Gives up the unreadable records in served ranges, at a person's request. Returns how many
     /// records and ranges were affected.
     pub(in crate::executor) fn discard_damaged_records(&mut self) -> usize {
+        // Until now, a damaged log of votes has kept the intact records from being loaded.
+        let had_damaged_votes = std::mem::take(&mut self.locks.has_damaged_votes);
+        if had_damaged_votes {
+            self.data.writer.votes().sweep();
+        }
         self.load_records();
         let mut records = self.locks.participant.damaged().to_vec();
         records.retain(|record| check_point(&self.range_table, record.slot).is_ok());
-        self.locks.has_damaged_votes = false;
         let n_ranges = std::mem::take(&mut self.locks.unlisted).len();
         for record in &records {
             tracing::warn!(?record, "discarding the damaged record of a transaction");
             self.locks.participant.discard(*record);
             self.transaction(0).store_record(*record, None);
         }
-        records.len() + n_ranges
+        records.len() + n_ranges + usize::from(had_damaged_votes)
     }
 
     /// Publishes the abandoned transactions for routers to finish, and refreshes the gauges. `now`

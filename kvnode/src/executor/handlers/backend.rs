@@ -65,10 +65,11 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         let mut backend =
             Self { transaction, guards, reach, has_switched, interruption, time, confined_to };
         let result = body(&mut backend);
+        let may_escape = reach == Reach::Shard && backend.confined_to.is_none();
         match (backend.interruption.0.into_inner(), result) {
             (Some(reason), _) => Err(reason),
             // The router may be able to run it in parts.
-            (None, Err(CommandError::TooLarge(_))) if reach == Reach::Shard => Err(NotRun::Escaped),
+            (None, Err(CommandError::TooLarge(_))) if may_escape => Err(NotRun::Escaped),
             // The shard lacks a library, which the router attaches when the request comes back.
             (None, Err(CommandError::Interrupted)) => Err(NotRun::Escaped),
             (None, result) => Ok(result?),

@@ -31,6 +31,9 @@ use crate::executor::{CommandOutcome, Executor, NotRun, messaging};
 
 /// The most that a part may write, in bytes.
 const MAX_STAGED_BYTES: usize = 4 << 20;
+/// The most CPU time of a script. A part cannot report that a script was killed or has reached its
+/// time limit, so it must give up well before either is possible.
+const MAX_SCRIPT_TIME: Duration = Duration::from_millis(20);
 
 /// Why a part has not voted yet.
 enum Obstacle {
@@ -232,9 +235,10 @@ impl Executor {
             if spec.id == Id::Publish {
                 check_point(&self.range_table, Point::MIN).map_err(NotRun::Refused)?;
             }
-            let growth = spec.growth(command);
+            // A script's own check would take the writes of earlier commands for the script's.
+            let growth = if spec.is_script() { Growth::Data } else { spec.growth(command) };
             self.data.check_quota(keys, growth)?;
-            if growth == Growth::Data || spec.is_script() {
+            if growth == Growth::Data {
                 check_room(&mut self.data, Some(context.database))?;
             }
             if !self.data.has_space_for(growth) && !planted::is(Bug::PartIgnoresFullDisk) {
@@ -280,7 +284,7 @@ impl Executor {
             let started = (!is_quick(call.spec.id, call.command))
                 .then(|| metrics.supervisor.start_command(context.user, call.spec.name));
             let result = if is_script {
-                scripts.start_request();
+                scripts.start_trial(MAX_SCRIPT_TIME);
                 ShardBackend::with(&mut transaction, guards, Reach::Shard, |backend| {
                     backend.confine_to(call.keys);
                     scripts.run(call, backend, limits)

@@ -146,7 +146,7 @@ impl Transactions {
     pub(super) fn plan_locks(&self, entry: &mut Entry<Job>, min_mode: LockMode) {
         let Entry { job, mode, exclusive, shared, may_be_unit, .. } = entry;
         // A part locks the keys of every write command, whatever is predicted.
-        let is_predicted = !*may_be_unit || job.request.has_script();
+        let is_predicted = !(*may_be_unit && self.tries_units()) || job.request.has_script();
         let may_share = self.may_share(job);
         *mode = match min_mode.max(*mode) {
             LockMode::Shared if !may_share => LockMode::Exclusive,

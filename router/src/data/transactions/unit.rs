@@ -16,7 +16,8 @@ use ring::Feature;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use transactions::units::{
-    Answer, Decline, Executed, MAX_MEMBERS, Member, Part, Roster, Standing, Step, Tally, Verdict,
+    Answer, Decline, Executed, MAX_MEMBERS, Member, Part, Roster, Standing, Step, Tally,
+    VOTING_PERIOD, Verdict,
 };
 use transactions::{Failure, Outcome, Priority, Response, TransactionId};
 
@@ -38,6 +39,8 @@ pub(super) use forecast::Forecast;
 const MAX_ATTEMPTS: u8 = 3;
 /// A longer script does better in the router, because each part would carry its text.
 const MAX_SCRIPT_BYTES: usize = 4 << 10;
+/// A shard might decline a larger request, after it has delayed the other units on its connection.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
 
 impl Transactions {
     /// Whether new batches should be units if they can.
@@ -55,8 +58,11 @@ impl Transactions {
         };
         division::can_divide(request, |point| routes.index(point))
             && job.undeclared.is_empty()
+            && request.n_bytes() <= MAX_REQUEST_BYTES
             && (!request.has_script()
                 || !job.spans_shards
+                    // The scripts of a MULTI share their time, which a part does not do.
+                    && request.calls().filter(|call| call.spec.is_script()).count() == 1
                     && request.script_bytes() <= MAX_SCRIPT_BYTES
                     && is_known_script())
     }
@@ -330,11 +336,13 @@ impl<'a> Unit<'a> {
             }
             Decline::Late | Decline::Unfit => {}
         }
+        // A part that has taken so long itself would only be late again.
+        let is_slow = service.thread.clock.monotonic() > self.sent_at + VOTING_PERIOD;
+        let may_retry = decline == Decline::Conflict || decline == Decline::Late && !is_slow;
         for Entry { job, may_be_unit, .. } in entries.iter_mut() {
             job.n_units += 1;
             job.has_waited |= decline == Decline::Conflict;
-            *may_be_unit =
-                matches!(decline, Decline::Late | Decline::Conflict) && job.n_units < MAX_ATTEMPTS;
+            *may_be_unit = may_retry && job.n_units < MAX_ATTEMPTS;
         }
         if entries.iter().any(|entry| !entry.may_be_unit) {
             forecast.record_fallback(service.thread.clock.monotonic());

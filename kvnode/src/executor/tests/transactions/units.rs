@@ -260,6 +260,7 @@ fn a_part_that_needs_more_than_a_vote_can_hold_has_no_effect() {
         ("SETRANGE huge 2000000 x", Decline::Unfit),
         ("SORT list", Decline::Unfit),
         ("EVAL return(redis.call('get','other')) 1 b", Decline::Script),
+        ("EVAL repeat--[[]]until(false) 1 b", Decline::Script),
         ("EVAL return(redis.call('publish','news','x')) 1 b", Decline::Script),
     ] {
         assert_eq!(shard.try_part(1, part(&["SET a 1", line])), Err(reason), "{line}");
@@ -301,6 +302,9 @@ fn a_full_disk_takes_no_part_but_still_finishes_votes() {
     for n_members in [1, 2] {
         let mut growing = part(&["SET b 1"]);
         growing.roster.members = vec![Member { incarnation: 7, session: 8 }; n_members];
+        let commands = part(&["DEL c", "EVAL return(1) 1 b"]).commands;
+        let script = Part { commands, ..growing.clone() };
+        assert_eq!(shard.try_part(2, script), Err(Decline::Unfit));
         assert_eq!(shard.try_part(2, growing), Err(Decline::Unfit));
     }
     shard.send(1, &COMMIT);
@@ -355,7 +359,9 @@ fn a_flush_is_ordered_after_the_votes() {
 #[test]
 fn the_stored_log_is_read_and_a_damaged_one_closes_the_shard() {
     let load = |segment: &'static [u8]| {
-        let shard = shard();
+        let mut shard = shard();
+        shard.store_intent(9, vec![put("intent", "new")]);
+        shard.sync();
         let key = [&b"votes/"[..], &1_u64.to_be_bytes()].concat().into();
         let change = engine::Change::Put(engine::ColumnFamily::Meta, key, segment.into());
         engine::Engine::commit(&*shard.engine, &[change], true).unwrap();
@@ -374,6 +380,6 @@ fn the_stored_log_is_read_and_a_damaged_one_closes_the_shard() {
     assert_eq!(shard.call("GET other"), DAMAGED);
     assert_eq!(show(&reply_of(shard.send(1, &Step::Query(SESSION))).0), DAMAGED);
     assert_eq!(shard.call("RINGKV.TXN DISCARD DAMAGED"), "1");
-    shard.reported_units(Duration::ZERO);
+    assert!(shard.meets_lock("GET intent"), "an intact intent is not discarded");
     assert_eq!(shard.restarted().call("GET a"), "(nil)");
 }
