@@ -24,8 +24,9 @@ const CASES: [&str; 16] = [
     "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
     "--nemesis kill,pause,partition --production",
     "--pipelines --nemesis kill,pause,partition,half-open --faults 6 --rounds 2",
+    // Some faults find their victim down already, so about 200 take effect.
     "--pipelines --nemesis kill,pause --copies 3 --in-memory --faults 50 --round-seconds 30 \
-     --total-faults 200 --rounds 200 --minutes 60",
+     --total-faults 250 --rounds 200 --minutes 60",
 ];
 /// The indexes of the cases of a short run. Partitions of three replicas need the complete build:
 /// an unoptimized harness cannot relay the traffic of eighteen processes in time.

@@ -4,6 +4,9 @@ use ring::{Point, RangeMap};
 
 use crate::client_error::{ClientError, ErrorKind};
 
+/// How long a client may take to notice that its connection was closed after a lost write.
+const MAX_CLOSING_MS: u64 = 1_000;
+
 /// The component that a fault made unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Victim {
@@ -41,7 +44,7 @@ impl Outage {
             return false;
         }
         let kind = error.kind;
-        let refused = matches!(kind, ErrorKind::TryAgain | ErrorKind::OutcomeUnknown);
+        let refused = is_lost(error);
         match &self.victim {
             Victim::Router => kind == ErrorKind::Connection,
             Victim::IsolatedRouter { isolated_ms } => {
@@ -56,6 +59,10 @@ impl Outage {
     }
 }
 
+const fn is_lost(error: &ClientError) -> bool {
+    matches!(error.kind, ErrorKind::TryAgain | ErrorKind::OutcomeUnknown)
+}
+
 /// Whether the shard owned `key` in any of `rings`.
 fn owned(shard: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
     let point = Point::of(key.as_bytes());
@@ -63,7 +70,8 @@ fn owned(shard: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
 }
 
 /// Returns the errors that no outage explains. A shard's outage only explains errors on keys that
-/// it owned in one of `rings`.
+/// it owned in one of `rings`. A lost command in turn explains a broken connection right after it,
+/// because a router closes a pipelining connection to keep the strict order.
 #[must_use]
 pub fn unexplained<'a>(
     errors: &'a [ClientError],
@@ -72,7 +80,12 @@ pub fn unexplained<'a>(
 ) -> Vec<&'a ClientError> {
     let is_explained =
         |error: &ClientError| outages.iter().any(|outage| outage.explains(error, rings));
-    errors.iter().filter(|error| !is_explained(error)).collect()
+    let (explained, mut rest): (Vec<_>, Vec<_>) = errors.iter().partition(|it| is_explained(it));
+    for lost in explained.into_iter().filter(|error| is_lost(error)) {
+        let closing = lost.replied_ms..=lost.replied_ms + MAX_CLOSING_MS;
+        rest.retain(|it| it.kind != ErrorKind::Connection || !closing.contains(&it.replied_ms));
+    }
+    rest
 }
 
 #[cfg(test)]
@@ -112,5 +125,25 @@ mod tests {
         assert!(explained(ErrorKind::Connection, None, 550));
         assert!(explained(ErrorKind::OutcomeUnknown, Some("other"), 510));
         assert!(!explained(ErrorKind::OutcomeUnknown, Some("other"), 511));
+    }
+
+    #[test]
+    fn a_connection_may_close_only_right_after_an_explained_loss() {
+        let error = |kind, at_ms| ClientError {
+            kind,
+            keys: Vec::new(),
+            called_ms: at_ms,
+            replied_ms: at_ms,
+            text: String::new(),
+        };
+        let outages = [Outage { victim: Victim::Everything, from_ms: 0, until_ms: 100 }];
+        let n_unexplained = |lost_ms, closed_ms| {
+            let errors =
+                [error(ErrorKind::TryAgain, lost_ms), error(ErrorKind::Connection, closed_ms)];
+            unexplained(&errors, &outages, &[]).len()
+        };
+        assert_eq!(n_unexplained(100, 200), 0);
+        assert_eq!(n_unexplained(100, 101 + MAX_CLOSING_MS), 1);
+        assert_eq!(n_unexplained(150, 200), 2);
     }
 }
