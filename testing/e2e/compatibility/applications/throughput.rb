@@ -20,7 +20,8 @@ class Empty
   end
 end
 
-def pool(size) = ConnectionPool.new(size:) { Redis.new(url: URLS.rotate!.first) }
+# A saturated machine can exceed the default timeout of five seconds.
+def pool(size) = ConnectionPool.new(size:) { Redis.new(url: URLS.rotate!.first, timeout: 30) }
 
 def produce
   client = Sidekiq::Client.new(pool(1))
