@@ -40,9 +40,9 @@ impl Executor {
             ControlRequest::OpenCapture { id, ranges, queue, opened } => {
                 self.captures.retain(|capture| capture.id != id);
                 self.captures.push(Capture { id, ranges, queue, declines_parts: false });
-                let version = self.data.clock.last_version();
-                let _ =
-                    opened.send(OpenedCapture { batch: self.data.writer.last_batch(), version });
+                let (batch, version) =
+                    (self.data.writer.last_batch(), self.data.clock.last_version());
+                let _ = opened.send(OpenedCapture { batch, version });
             }
             ControlRequest::CloseCapture { id, closed } => {
                 self.captures.retain(|capture| capture.id != id);
@@ -57,8 +57,7 @@ impl Executor {
                 let _ = reply.send(units::are_unfinished(&self.locks));
             }
             ControlRequest::Stored { stored, large_keys } => {
-                self.data.stats.stored = stored;
-                self.data.stats.large_keys = large_keys;
+                (self.data.stats.stored, self.data.stats.large_keys) = (stored, large_keys);
                 // If this waited for the next sample, routers could count moved keys twice.
                 if std::mem::take(&mut self.data.stats.has_moved) {
                     self.publish_view();

@@ -145,10 +145,7 @@ impl Connection {
         self.update_parking_room();
         loop {
             self.follow_drain(&mut input_deadline);
-            self.push_unsynced_replies();
-            let turn = self.run_commands().await;
-            self.handle_wakeups();
-            self.push_unsynced_replies();
+            let turn = self.take_turn().await;
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
             self.memory.charge_replies(self.output.held_bytes());
@@ -209,6 +206,15 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Runs commands, and queues the replies that have become ready before and during that.
+    async fn take_turn(&mut self) -> Turn {
+        self.push_unsynced_replies();
+        let turn = self.run_commands().await;
+        self.handle_wakeups();
+        self.push_unsynced_replies();
+        turn
     }
 
     /// Reads what has arrived before a drain. Returns whether there was input, or its end.

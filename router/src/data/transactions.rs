@@ -1,8 +1,8 @@
 //! Shell. A worker's service for transactions across shards (ADR 44).
 //!
 //! The [`scheduler`] divides the submitted requests into batches. If the shards can execute a
-//! [`batch`], it runs as a [`unit`](mod@unit). Otherwise it gets one [`attempt`], which locks its keys
-//! and runs it on copies, and then a [`commit`]. Requests that do not finish return to the
+//! [`batch`], it runs as a [`unit`](mod@unit). Otherwise it gets one [`attempt`], which locks its
+//! keys and runs it on copies, and then a [`commit`]. Requests that do not finish return to the
 //! scheduler. If a key is unavailable, they wait there for a [`probe`]. Those for a key that many
 //! workers contend for are subject to [`forwarding`].
 
@@ -36,6 +36,7 @@ mod backlogs;
 mod batch;
 mod cause;
 mod commit;
+mod completions;
 mod forwarding;
 mod job;
 mod link;

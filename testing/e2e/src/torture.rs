@@ -170,14 +170,7 @@ impl Campaign {
         injector.launch(&mut cluster)?;
         cluster.wait_ready().await?;
         if self.options.pipelines && !self.options.production {
-            let supervisor = cluster.process_of(&Party::Coordinator)?;
-            for _ in 1..Profile::PRODUCTION.routers {
-                let logs = cluster.data.join("logs");
-                let mut router = Router::spawn_beside(supervisor, ROUTER_THREADS, "", &logs)?;
-                injector.network.add_router(router.id());
-                router.wait_until_ready()?;
-                cluster.extra_routers.push(router);
-            }
+            add_routers(&mut cluster, &injector.network)?;
         }
         Ok((cluster, injector))
     }
@@ -238,4 +231,17 @@ fn copy_logs(cluster: &LocalCluster, to: &Path) {
             let _ = fs::copy(&file, to.join(name));
         }
     }
+}
+
+/// Starts as many routers beside the supervised one as the production profile has.
+fn add_routers(cluster: &mut LocalCluster, network: &Network) -> anyhow::Result<()> {
+    let supervisor = cluster.process_of(&Party::Coordinator)?;
+    for _ in 1..Profile::PRODUCTION.routers {
+        let logs = cluster.data.join("logs");
+        let mut router = Router::spawn_beside(supervisor, ROUTER_THREADS, "", &logs)?;
+        network.add_router(router.id());
+        router.wait_until_ready()?;
+        cluster.extra_routers.push(router);
+    }
+    Ok(())
 }

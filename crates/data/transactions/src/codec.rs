@@ -2,6 +2,8 @@
 //! big-endian, except for lengths, which are LEB128. A string or a list starts with its length, and
 //! an enum with a one-byte tag. Decoded strings are slices of the input.
 
+use std::fmt::Write as _;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use ring::{ClusterVersion, Feature};
 
@@ -9,6 +11,8 @@ use ring::{ClusterVersion, Feature};
 pub const MAX_ITEMS: usize = 1 << 20;
 /// The most elements for which a declared length alone allocates memory.
 const MAX_PREALLOCATED_ITEMS: usize = 64;
+/// An upper bound on what the frame of a request adds to its payload.
+const FRAME_BYTES: usize = 48;
 
 /// Receives encoded bytes.
 pub(crate) trait Sink {
@@ -74,6 +78,18 @@ pub(crate) fn encode_for(value: &impl Codec, version: ClusterVersion) -> Bytes {
     let mut out = Versioned(BytesMut::with_capacity(encoded_bytes(value, version)), version);
     value.write(&mut out);
     out.0.freeze()
+}
+
+pub(crate) fn frame(head: &impl Codec, body: &impl Codec, version: ClusterVersion) -> Bytes {
+    let n_bytes = encoded_bytes(head, version) + encoded_bytes(body, version);
+    let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
+    // Writing to memory cannot fail.
+    let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
+    let mut frame = Versioned(frame, version);
+    head.write(&mut frame);
+    body.write(&mut frame);
+    frame.append(b"\r\n");
+    frame.0.freeze()
 }
 
 /// Returns `None` unless `input` is exactly one value.

@@ -17,6 +17,7 @@ mod message;
 mod nominations;
 mod participant;
 mod records;
+mod unit_answers;
 pub mod units;
 mod wire;
 

@@ -343,5 +343,5 @@ pub enum Response {
     /// The attempt has no decision, and will never get one.
     Undecided,
     /// The answer to a step of a unit.
-    Unit(crate::units::Answer),
+    Unit(crate::unit_answers::Answer),
 }

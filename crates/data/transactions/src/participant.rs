@@ -27,7 +27,8 @@ pub use units::Turn;
 pub struct Limits {
     /// For locks, at [`LOCK_BYTES`] each.
     pub lock_bytes: usize,
-    /// For intents, decisions and votes. One request may exceed it, so that a large one cannot starve.
+    /// For intents, decisions and votes. One request may exceed it, so that a large one cannot
+    /// starve.
     pub intent_bytes: usize,
 }
 

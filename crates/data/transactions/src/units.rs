@@ -12,11 +12,11 @@ use bytes::Bytes;
 use ring::{ClusterVersion, DatabaseSet};
 use router_protocol::RequestContext;
 
-use crate::codec::{self, Codec, Sink, enum_codec, struct_codec};
+use crate::codec::{self, Codec, Sink, enum_codec, frame, struct_codec};
 use crate::message::{Outcome, Priority, TransactionId};
 use crate::nominations::Candidate;
-use crate::wire::frame;
 
+pub use crate::unit_answers::{Answer, Decline, Executed, Standing};
 pub use tally::{Tally, Verdict, recovered_outcome};
 pub use votes::{MARKER_LIFETIME, Report, Vote};
 
@@ -104,62 +104,6 @@ pub enum Step {
     Collect,
 }
 
-/// Why a shard has not voted. The part has had no effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decline {
-    /// Its deadline has passed, or is not plausible.
-    Late,
-    /// It has waited too long for a lock, or yields to a nominee.
-    Conflict,
-    /// One of its scripts does not suit a unit.
-    Script,
-    /// Only a transaction with locks and copies can run it, at least for now.
-    Unfit,
-}
-
-/// The result of one command of a part.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Executed {
-    /// The reply, as a shard would send it.
-    pub reply: Bytes,
-    /// How long the command has taken, in nanoseconds.
-    pub nanos: usize,
-}
-
-/// What a shard knows about a unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// It has no vote and no marker, and will never vote.
-    Missing,
-    /// Like `Missing`, but it may have had a marker, and has forgotten the unit's session.
-    Forgotten,
-    /// Its vote stays until the outcome is known.
-    Pinned,
-    /// It has a marker.
-    Committed,
-}
-
-/// The answer to [`Step::Run`], [`Step::Retract`] or [`Step::Query`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// The vote is committed.
-    Voted {
-        /// The shard's Unix time in milliseconds.
-        now_ms: u64,
-        /// One for each command.
-        results: Vec<Executed>,
-    },
-    /// The part will never vote.
-    Declined {
-        /// The shard's Unix time in milliseconds.
-        now_ms: u64,
-        /// Why not.
-        reason: Decline,
-    },
-    /// The answer to a question.
-    Stands(Standing),
-}
-
 impl Step {
     /// Returns the frame of the command `RINGKV.TXN <payload>`.
     pub fn encode(&self, id: TransactionId) -> Bytes {
@@ -182,18 +126,9 @@ enum_codec!(Step {
     20 => Query(session),
     21 => Collect,
 });
-enum_codec!(Answer {
-    0 => Voted { now_ms, results },
-    1 => Declined { now_ms, reason },
-    2 => Stands(standing),
-});
-enum_codec!(Decline { 0 => Late, 1 => Conflict, 2 => Script, 3 => Unfit, });
-enum_codec!(Standing { 0 => Missing, 1 => Forgotten, 2 => Pinned, 3 => Committed, });
-
 struct_codec!(Member { incarnation, session });
 struct_codec!(Roster { ring_epoch, members });
 struct_codec!(Commands { context, frames });
-struct_codec!(Executed { reply, nanos });
 struct_codec!(Part {
     roster,
     priority,

@@ -1,7 +1,6 @@
 //! Pure. The encoding of requests and responses. Different releases exchange them during an
 //! upgrade, and writes are also stored in intents, so a changed layout needs a new tag.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,7 +11,7 @@ use ring::{ClusterVersion, DatabaseSet, Feature, Point, RingRange};
 use router_protocol::RequestContext;
 use store::{Kind, RecordHeader, RecordKey};
 
-use crate::codec::{self, Codec, Sink, Versioned, encoded_bytes, enum_codec, struct_codec};
+use crate::codec::{self, Codec, Sink, Versioned, encoded_bytes, enum_codec, frame, struct_codec};
 use crate::forwarding::{Action, Answer, Call, Executed, Form, Forwarded, Message, Run, Status};
 use crate::legacy;
 use crate::message::{
@@ -21,8 +20,6 @@ use crate::message::{
 };
 use crate::nominations::{Candidate, Nomination, Nominee, WorkerId};
 
-/// An upper bound on what the frame of a request adds to its payload.
-const FRAME_BYTES: usize = 48;
 /// The tag of the nominations that may precede a response.
 const NOMINATIONS_TAG: u8 = u8::MAX;
 /// Starts a pub/sub command that has a context. No command has 0 arguments.
@@ -49,18 +46,6 @@ impl Lock {
         const LOCK_TAG: u8 = 0;
         frame(&(id, LOCK_TAG), self, version)
     }
-}
-
-pub(crate) fn frame(head: &impl Codec, body: &impl Codec, version: ClusterVersion) -> Bytes {
-    let n_bytes = encoded_bytes(head, version) + encoded_bytes(body, version);
-    let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
-    // Writing to memory cannot fail.
-    let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
-    let mut frame = Versioned(frame, version);
-    head.write(&mut frame);
-    body.write(&mut frame);
-    frame.append(b"\r\n");
-    frame.0.freeze()
 }
 
 impl Message {

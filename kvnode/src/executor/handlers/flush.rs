@@ -45,8 +45,8 @@ impl Executor {
         Ok(batch)
     }
 
-    /// Orders a flush after the transactions that have prepared or voted, and before the others. It cannot
-    /// wait for them instead, because a busy shard always has some.
+    /// Orders a flush after the transactions that have prepared or voted, and before the others.
+    /// It cannot wait for them instead, because a busy shard always has some.
     fn flush_transactions(&mut self, scope: Scope, ranges: &RangeSet) -> Result<(), NotRun> {
         ranges.iter().try_for_each(|range| self.locks.check_readable(range))?;
         let covers = |point| ranges.contains(point);

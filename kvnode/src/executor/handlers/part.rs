@@ -256,7 +256,6 @@ impl Executor {
         plan: &Plan,
         now_ms: u64,
     ) -> Result<Staged, Obstacle> {
-        let is_alone = part.roster.members.len() == 1;
         let on_cold = if prefetch == Prefetch::NotStarted { OnCold::Abandon } else { OnCold::Wait };
         let Self { data, range_table, captures, renames, locks, scripts, limits, metrics, .. } =
             self;
@@ -266,7 +265,7 @@ impl Executor {
         transaction.stage_part(MAX_STAGED_BYTES.min(limits.max_atomic_bytes));
         let mut replies = Replies::new(part.max_reply_bytes.min(limits.max_reply_bytes));
 
-        let mut result = plan.calls().try_for_each(|(context, call)| {
+        let result = plan.calls().try_for_each(|(context, call)| {
             let hash = range_table.key_hash(context.database);
             let guards =
                 Guards { hash, range_table, captures, renames, locks, blocked_ranges: None };
@@ -307,30 +306,39 @@ impl Executor {
             transaction.check_limits()?;
             replies.push(&reply, time)
         });
-
-        let has_events = transaction.has_events();
-        let data = transaction.shard_data();
-        // No key that a unit uses may expire before its last part has run, by any shard's clock.
-        let may_expire = data.earliest_expiry_ms <= part.deadline_ms + MAX_SKEW_MICROS / 1_000;
-        let later_ms = data.clock.expiry_now();
-        if !transaction.cold_reads().is_empty() {
-            return Err(Obstacle::Held(NotRun::Cold(transaction.abandon())));
-        }
-        if has_events && !planted::is(Bug::PartDropsMessages)
-            || may_expire && !is_alone && !planted::is(Bug::PartIgnoresExpiry)
-        {
-            result = result.and(Err(UNFIT));
-        }
-        if let Err(obstacle) = result.and_then(|()| check_deadline(part, later_ms)) {
-            transaction.roll_back();
-            return Err(obstacle);
-        }
-        if is_alone {
-            transaction.commit();
-        }
-        let writes = transaction.take_writes().map_err(CommandError::from)?;
+        let writes = end_staging(transaction, part, result)?;
         Ok(Staged { results: replies.finish(), writes })
     }
+}
+
+/// Takes the writes of a part whose commands have ended with `result`, unless it must not vote.
+fn end_staging(
+    mut transaction: Transaction<'_>,
+    part: &Part,
+    mut result: Result<(), Obstacle>,
+) -> Result<Vec<(RecordKey, Write)>, Obstacle> {
+    let is_alone = part.roster.members.len() == 1;
+    let has_events = transaction.has_events();
+    let data = transaction.shard_data();
+    // No key that a unit uses may expire before its last part has run, by any shard's clock.
+    let may_expire = data.earliest_expiry_ms <= part.deadline_ms + MAX_SKEW_MICROS / 1_000;
+    let later_ms = data.clock.expiry_now();
+    if !transaction.cold_reads().is_empty() {
+        return Err(Obstacle::Held(NotRun::Cold(transaction.abandon())));
+    }
+    if has_events && !planted::is(Bug::PartDropsMessages)
+        || may_expire && !is_alone && !planted::is(Bug::PartIgnoresExpiry)
+    {
+        result = result.and(Err(UNFIT));
+    }
+    if let Err(obstacle) = result.and_then(|()| check_deadline(part, later_ms)) {
+        transaction.roll_back();
+        return Err(obstacle);
+    }
+    if is_alone {
+        transaction.commit();
+    }
+    Ok(transaction.take_writes().map_err(CommandError::from)?)
 }
 
 fn check_deadline(part: &Part, now_ms: u64) -> Result<(), Obstacle> {

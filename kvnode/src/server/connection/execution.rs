@@ -47,15 +47,8 @@ impl Connection {
             let (decoded, prefetch_task, read_deadline) = self.next_request();
             let command = match decoded {
                 Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
-                Ok(None) if self.parked.is_empty() => return Turn::Done,
-                Ok(None) => {
-                    // The requests that this turn has unblocked can still join its batch.
-                    self.handle_wakeups();
-                    if self.has_woken_request() {
-                        continue;
-                    }
-                    return Turn::Done;
-                }
+                Ok(None) if self.wakes_parked_request() => continue,
+                Ok(None) => return Turn::Done,
                 Ok(Some(Decoded::Command(command))) => command,
                 Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.client.reject_command();
@@ -103,6 +96,15 @@ impl Connection {
             }
         }
         Turn::Yield
+    }
+
+    /// Whether this turn has unblocked a request, which can then still join its batch.
+    fn wakes_parked_request(&mut self) -> bool {
+        if self.parked.is_empty() {
+            return false;
+        }
+        self.handle_wakeups();
+        self.has_woken_request()
     }
 
     /// Takes a woken request, or else the next in turn. If that was decoded ahead, also returns its

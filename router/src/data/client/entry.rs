@@ -13,7 +13,6 @@ use router_protocol::{RequestContext, alone, digests, routing_key};
 use tokio::time::Instant;
 
 use super::halt::Halt;
-use super::ordering::Order;
 use super::round::Marking;
 use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
@@ -48,6 +47,18 @@ pub(crate) struct PipelineEntry {
     pub(super) selects: Option<u8>,
     /// Boxed to keep entries cheap to move, since most commands never wait.
     pub(crate) wait: Option<Box<WaitRecord>>,
+}
+
+/// Which earlier commands of its connection a command must follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// All of them.
+    Strict,
+    /// The same, except that plain commands on different keys need no order.
+    PerKey,
+    /// Like `PerKey`, for imports, restores and the router's own commands. They form no runs
+    /// unless they need a transaction.
+    Bulk,
 }
 
 /// What is needed to record a command's latency.

@@ -11,7 +11,7 @@ use resp::redis::mentions_publish;
 use ring::{ClusterVersion, Feature, Point};
 use router_protocol::marked;
 
-use super::entry::{PipelineEntry, Scope, Work};
+use super::entry::{Order, PipelineEntry, Scope, Work};
 use super::halt::Halt;
 use super::in_flight::{InFlight, Traits};
 use super::pipeline::Pipeline;
@@ -25,18 +25,6 @@ const MAX_LOCK_REFUSALS: u32 = 3;
 const MAX_JOINING_BYTES: usize = 128 << 10;
 /// A longer series of commands that need no transaction ends a run.
 const MAX_PLAIN_COMMANDS: usize = 256;
-
-/// Which earlier commands of its connection a command must follow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// All of them.
-    Strict,
-    /// The same, except that [plain](Traits::is_plain) commands on different keys need no order.
-    PerKey,
-    /// Like `PerKey`, for imports, restores and the router's own commands. They form no runs
-    /// unless they need a transaction.
-    Bulk,
-}
 
 /// The positions of the commands that start together.
 pub(crate) type Run = RangeInclusive<usize>;

@@ -9,8 +9,7 @@ use resp::{Protocol, Rope};
 use ring::KeyHash;
 use router_protocol::RequestContext;
 
-use super::entry::{PipelineEntry, Timing, Work};
-use super::ordering::Order;
+use super::entry::{Order, PipelineEntry, Timing, Work};
 use super::round::Marking;
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;

@@ -16,18 +16,15 @@ use transactions::{CommitOutcome, LockMode, Priority};
 use super::attempt::{AbortReason, Attempt};
 use super::cause::Cause;
 use super::commit::Committer;
+use super::completions::{Completions, finish, in_doubt};
 use super::job::{Job, Origin};
 use super::memory::Reservation;
 use super::scheduler::{Batch, Entry, HolderId, Sharing};
 use super::{Completion, Transactions, probe, unit};
-use crate::error_replies::{outcome_unknown, reply_lost};
 
 /// The delay before further attempts, once the immediate retries have failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
 const IMMEDIATE_RETRIES: u32 = 2;
-
-/// One for each request of a batch. `None` means that it returns to the scheduler.
-pub(super) type Completions = Vec<Option<Completion>>;
 
 /// How an attempt has ended.
 enum AttemptOutcome {
@@ -203,30 +200,6 @@ fn encode(reply: &Reply) -> Bytes {
     frame.freeze()
 }
 
-/// Fails the writes among the first `n_run` requests, which may have committed. A read is repeated,
-/// unless it could then observe a later write of its own client.
-pub(super) fn in_doubt(
-    service: &Transactions,
-    entries: &[Entry<Job>],
-    n_run: usize,
-    home: &str,
-) -> Completions {
-    let mut completions = Completions::new();
-    let mut writer = None;
-    for (index, entry) in entries.iter().enumerate().rev() {
-        let error = if index < n_run && !entry.job.request.is_read_only() {
-            writer = Some(entry.client);
-            service.thread.counters.outcomes_unknown.add(1);
-            Some(outcome_unknown(home))
-        } else {
-            (writer == Some(entry.client)).then(|| reply_lost(home))
-        };
-        completions.push(error.map(Completion::Failed));
-    }
-    completions.reverse();
-    completions
-}
-
 /// Prepares the requests for their next attempt, and fails those that get none.
 fn after_abort(
     service: &Transactions,
@@ -306,31 +279,4 @@ fn adapt<'a>(
         _ => {}
     }
     Some(cause)
-}
-
-/// Delivers the completions, and requeues the other requests.
-pub(super) fn finish(
-    service: &Transactions,
-    holder: HolderId,
-    entries: Vec<Entry<Job>>,
-    completions: Completions,
-) {
-    let mut completed = Vec::with_capacity(entries.len());
-    let mut unfinished: Vec<Entry<Job>> = Vec::new();
-    for (entry, completion) in entries.into_iter().zip(completions) {
-        // A request behind an unfinished one has had no effect, and waits for its turn to fail.
-        let is_next = unfinished.last().is_none_or(|earlier| earlier.client != entry.client);
-        let Some(completion) = completion.filter(|_| is_next) else {
-            unfinished.push(entry);
-            continue;
-        };
-        if let Completion::Ran(reply) = &completion {
-            service.backlogs.borrow_mut().record(&entry.job.request, reply);
-        }
-        completed.push((entry, completion));
-    }
-    service.scheduler.borrow_mut().finish(holder, unfinished);
-    service.n_batches.update(|n| n - 1);
-    service.complete(completed);
-    service.start_waiting();
 }

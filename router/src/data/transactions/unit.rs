@@ -1,5 +1,5 @@
 //! Shell. Runs a batch as a unit: each shard executes its part and votes, in one round (ADR 81).
-//! If one declines, the requests return to the scheduler, usually for an [`attempt`](super::attempt).
+//! If one declines, the requests return to the scheduler, usually for a transaction.
 
 mod division;
 mod ending;
@@ -22,7 +22,7 @@ use transactions::units::{
 use transactions::{Failure, Outcome, Priority, Response, TransactionId};
 
 use super::attempt::{options, yields_to_nominees};
-use super::batch::{Completions, finish, in_doubt};
+use super::completions::{Completions, finish, in_doubt};
 use super::job::Job;
 use super::link::{self, StepKind};
 use super::memory::Reservation;
@@ -98,19 +98,13 @@ struct Unit<'a> {
 pub(super) async fn run(
     service: &Transactions,
     holder: HolderId,
-    mut batch: Batch<Job>,
+    batch: Batch<Job>,
     (priority, now): (Priority, Duration),
     mut memory: Reservation,
 ) {
     let routes = service.routes();
-    let requests = batch.entries.iter().map(|entry| &*entry.job.request);
-    let planned = Division::of(requests, |point| routes.index(point))
-        .and_then(|division| Some((roster(&routes, &division, service)?, division)))
-        .filter(|(_, division)| memory.try_grow(division.n_bytes()));
-    let Some((roster, mut division)) = planned else {
-        batch.entries.iter_mut().for_each(|entry| entry.may_be_unit = false);
-        let completions = batch.entries.iter().map(|_| None).collect();
-        return finish(service, holder, batch.entries, completions);
+    let Some((roster, mut division)) = plan(service, &routes, &batch.entries, &mut memory) else {
+        return leave_to_transaction(service, holder, batch.entries);
     };
 
     let id = TransactionId(service.random());
@@ -155,14 +149,9 @@ pub(super) async fn run(
             Verdict::Decided(Outcome::Aborted) => unit.after_abort(&mut entries),
             Verdict::Decided(Outcome::Committed) => {
                 // Recovery may have committed the unit, and the receipts then have its replies.
-                while let Some((member, answer)) = answers.next().await {
-                    unit.record(member, answer);
-                }
+                unit.record_all(&mut answers).await;
                 if division.publisher.is_some() {
-                    // Otherwise a message that is published after the reply could overtake these.
-                    service.scheduler.borrow_mut().release_keys(holder);
-                    service.start_waiting();
-                    let _ = is_published.await;
+                    await_messages(service, holder, is_published).await;
                 }
                 unit.after_commit(&entries, &division, &routes, priority)
             }
@@ -172,6 +161,33 @@ pub(super) async fn run(
         drop(memory);
     };
     join(finishing, completing).await;
+}
+
+/// Divides the requests among their shards, and reserves the memory for that.
+fn plan(
+    service: &Transactions,
+    routes: &Routes,
+    entries: &[Entry<Job>],
+    memory: &mut Reservation,
+) -> Option<(Roster, Division)> {
+    let requests = entries.iter().map(|entry| &*entry.job.request);
+    let division = Division::of(requests, |point| routes.index(point))?;
+    let roster = roster(routes, &division, service)?;
+    memory.try_grow(division.n_bytes()).then_some((roster, division))
+}
+
+fn leave_to_transaction(service: &Transactions, holder: HolderId, mut entries: Vec<Entry<Job>>) {
+    entries.iter_mut().for_each(|entry| entry.may_be_unit = false);
+    let completions = entries.iter().map(|_| None).collect();
+    finish(service, holder, entries, completions);
+}
+
+/// Frees the keys of a committed unit, and waits until its messages are published. Otherwise one
+/// that is published after the reply could overtake them.
+async fn await_messages(service: &Transactions, holder: HolderId, sent: oneshot::Receiver<()>) {
+    service.scheduler.borrow_mut().release_keys(holder);
+    service.start_waiting();
+    let _ = sent.await;
 }
 
 /// Returns `None` if a shard is not known to be answering. A part can only vote on a connection
@@ -261,6 +277,15 @@ impl<'a> Unit<'a> {
             if let Some(verdict) = self.tally.verdict() {
                 return verdict;
             }
+        }
+    }
+
+    async fn record_all(
+        &mut self,
+        answers: &mut FuturesUnordered<impl Future<Output = (usize, link::Answer)>>,
+    ) {
+        while let Some((member, answer)) = answers.next().await {
+            self.record(member, answer);
         }
     }
 

@@ -61,39 +61,12 @@ impl Injector {
                 (Active::Over, format!("kill -9 of {text}"), vec![outage::Victim::Everything])
             }
             Fault::Kill(Victim::ExtraRouter(index)) | Fault::Pause(Victim::ExtraRouter(index)) => {
-                let index = index as usize % cluster.extra_routers.len().max(1);
-                let router = cluster.extra_routers.get_mut(index).context("no extra router")?;
-                let active = if matches!(fault, Fault::Kill(_)) {
-                    router.kill_and_restart()?;
-                    self.network.add_router(router.id());
-                    Active::Over
-                } else {
-                    send(router.id(), Signal::STOP)?;
-                    Active::Paused(vec![router.id()])
-                };
-                // The clients whose errors need an explanation use only the supervised router.
-                (active, format!("{:?} of extra router {index}", fault.nemesis()), vec![])
+                self.strike_extra_router(cluster, index as usize, fault)?
             }
             Fault::Kill(victim) | Fault::Stop(victim) | Fault::Pause(victim) => {
                 let party = party(victim, shards);
-                let signal = match fault {
-                    Fault::Kill(_) => Signal::KILL,
-                    Fault::Stop(_) => Signal::TERM,
-                    _ => Signal::STOP,
-                };
-                let id = cluster.process_of(&party);
-                // A process that is restarting counts as killed.
-                let id = id.and_then(|id| send(id, signal).map(|()| id)).ok();
-                let missed = if id.is_some() { "" } else { " (not running)" };
-                let active = id.filter(|_| signal == Signal::STOP).map_or(Active::Over, |id| {
-                    // A host's replicas are its children. Those of the supervisor keep running.
-                    let is_host = matches!(party, Party::Host(_));
-                    let replicas = if is_host { children_of(id) } else { Vec::new() };
-                    let replicas = replicas.iter().map(|replica| replica.id);
-                    let paused = replicas.filter(|id| send(*id, Signal::STOP).is_ok());
-                    Active::Paused(paused.chain([id]).collect())
-                });
-                (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, shards))
+                let (active, text) = signal_process(cluster, &party, fault);
+                (active, text, victims_of(&party, shards))
             }
             Fault::Link { from, to, is_mutual, effect } => {
                 let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, shards)));
@@ -125,6 +98,26 @@ impl Injector {
         self.active.insert(number, active);
         self.set_rules();
         Ok((text, victims))
+    }
+
+    fn strike_extra_router(
+        &self,
+        cluster: &mut LocalCluster,
+        index: usize,
+        fault: Fault,
+    ) -> anyhow::Result<(Active, String, Vec<outage::Victim>)> {
+        let index = index % cluster.extra_routers.len().max(1);
+        let router = cluster.extra_routers.get_mut(index).context("no extra router")?;
+        let active = if matches!(fault, Fault::Kill(_)) {
+            router.kill_and_restart()?;
+            self.network.add_router(router.id());
+            Active::Over
+        } else {
+            send(router.id(), Signal::STOP)?;
+            Active::Paused(vec![router.id()])
+        };
+        // The clients whose errors need an explanation use only the supervised router.
+        Ok((active, format!("{:?} of extra router {index}", fault.nemesis()), vec![]))
     }
 
     /// Heals an active fault.
@@ -234,4 +227,26 @@ fn victims_of_link(from: &Option<Party>, to: &Option<Party>) -> Vec<outage::Vict
             shards.filter_map(victim_of).collect()
         }
     }
+}
+
+/// Kills, stops or pauses a process, and describes that.
+fn signal_process(cluster: &LocalCluster, party: &Party, fault: Fault) -> (Active, String) {
+    let signal = match fault {
+        Fault::Kill(_) => Signal::KILL,
+        Fault::Stop(_) => Signal::TERM,
+        _ => Signal::STOP,
+    };
+    let id = cluster.process_of(party);
+    // A process that is restarting counts as killed.
+    let id = id.and_then(|id| send(id, signal).map(|()| id)).ok();
+    let missed = if id.is_some() { "" } else { " (not running)" };
+    let active = id.filter(|_| signal == Signal::STOP).map_or(Active::Over, |id| {
+        // A host's replicas are its children. Those of the supervisor keep running.
+        let is_host = matches!(party, Party::Host(_));
+        let replicas = if is_host { children_of(id) } else { Vec::new() };
+        let replicas = replicas.iter().map(|replica| replica.id);
+        let paused = replicas.filter(|id| send(*id, Signal::STOP).is_ok());
+        Active::Paused(paused.chain([id]).collect())
+    });
+    (active, format!("{signal:?} of {party}{missed}"))
 }

@@ -24,11 +24,13 @@ pub(super) enum Claim<W> {
 
 impl<W> Claim<W> {
     pub(super) const fn blocks_reads(&self) -> bool {
-        matches!(self, Self::Stored { mode, .. } | Self::Held { mode, .. } if matches!(mode, LockMode::Exclusive))
+        let (Self::Stored { mode, .. } | Self::Held { mode, .. }) = self else { return false };
+        matches!(mode, LockMode::Exclusive)
     }
 
     pub(super) const fn blocks_writes(&self) -> bool {
-        matches!(self, Self::Stored { mode, .. } | Self::Held { mode, .. } if !matches!(mode, LockMode::Soft))
+        let (Self::Stored { mode, .. } | Self::Held { mode, .. }) = self else { return false };
+        !matches!(mode, LockMode::Soft)
     }
 
     /// The attempt that holds the key in at least this mode, if any does.

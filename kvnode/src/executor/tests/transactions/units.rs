@@ -71,7 +71,8 @@ impl Fixture {
     }
 
     fn parks(&mut self, id: u64, lines: &[&str]) -> bool {
-        matches!(self.send(id, &Step::Run(part(lines))), CommandOutcome::Parked(parked) if parked == id)
+        let outcome = self.send(id, &Step::Run(part(lines)));
+        matches!(outcome, CommandOutcome::Parked(parked) if parked == id)
     }
 
     /// Asks about a unit on another connection.

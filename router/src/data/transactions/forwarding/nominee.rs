@@ -16,7 +16,8 @@ use transactions::forwarding::{
 use super::directory::STAMP_LIFETIME;
 use super::packing::unpack;
 use crate::data::stall_clock::TICK_INTERVAL;
-use crate::data::transactions::batch::{finish, is_obsolete};
+use crate::data::transactions::batch::is_obsolete;
+use crate::data::transactions::completions::finish;
 use crate::data::transactions::job::{Job, Origin};
 use crate::data::transactions::scheduler::Entry;
 use crate::data::transactions::{Completion, Transactions};

@@ -18,7 +18,8 @@ use transactions::forwarding::{Action, Answer, Call, Executed, MAX_SILENCE, Mess
 
 use super::directory::Contact;
 use super::packing::pack;
-use crate::data::transactions::batch::{finish, in_doubt, is_abandoned, is_obsolete};
+use crate::data::transactions::batch::{is_abandoned, is_obsolete};
+use crate::data::transactions::completions::{finish, in_doubt};
 use crate::data::transactions::job::Job;
 use crate::data::transactions::scheduler::{Entry, HolderId, MAX_BATCH_REQUESTS};
 use crate::data::transactions::{Completion, Transactions};
