@@ -29,11 +29,11 @@ const SEED_TIMEOUT_SECONDS: &str = "1800";
 const MAX_FAILURES: usize = 5;
 /// The workloads that unreplicated seeds run in turn.
 const WORKLOADS: [&str; 7] =
-    ["transactions", "strings", "queues", "cache", "transactions", "strings", "queues"];
+    ["transactions", "strings", "queues", "cache", "transactions", "pipelines", "queues"];
 /// The same for replicated seeds. The length has no factor in common with the periods of their
 /// schedules, so each workload meets each schedule.
 const REPLICATED_WORKLOADS: [&str; 7] =
-    ["transactions", "types", "queues", "transactions", "strings", "types", "cache"];
+    ["transactions", "types", "queues", "transactions", "strings", "pipelines", "cache"];
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even a short campaign must reach.

@@ -49,8 +49,8 @@ pub(crate) fn no_overlap(serving: &BTreeMap<String, RangeSet>) -> anyhow::Result
     Ok(())
 }
 
-/// Checks that no collection lacks a page, and that no page, expired field, intent or decision is
-/// left behind.
+/// Checks that no collection lacks a page, and that no page, expired field, intent, decision, vote
+/// or marker is left behind.
 pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()> {
     for (name, engine) in stores {
         let census = census(shared, name, Arc::clone(engine), &RangeSet::full())?;
@@ -58,6 +58,10 @@ pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()>
         let n_pages = census.n_garbage;
         require!(n_pages == 0, NoGarbage, "{name} keeps {n_pages} pages of former collections");
         require!(census.n_expiring_hashes == 0, NoGarbage, "{name} keeps fields with TTLs");
+        let store =
+            Store::without_thread(Arc::clone(engine), StoreConfig::small(Durability::Always));
+        let segments = store.writer().and_then(|mut writer| writer.votes().take_loaded());
+        require!(segments == Some(Vec::new()), NoGarbage, "{name} keeps votes or markers");
     }
     Ok(())
 }
@@ -101,6 +105,15 @@ pub(crate) fn decided_transactions(stores: Stores) -> anyhow::Result<BTreeSet<u6
         }
     }
     Ok(ids)
+}
+
+/// Whether any shard has an intent or a decision.
+pub(crate) fn has_transaction_records(shared: &Shared) -> bool {
+    shared.disks.borrow().values().any(|disk| {
+        let engine = Arc::clone(&disk.engine);
+        let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+        store.transaction_records(RingRange::FULL).next().is_some()
+    })
 }
 
 /// Checks the collections in some ranges of a shard.

@@ -52,6 +52,32 @@ pub(crate) enum Situation {
     /// An MGET across shards needed no transaction, or needed one after it had tried marks.
     MarkedRead,
     MarkedReadFellBack,
+    /// A read with marks needed a second round.
+    MarkedReadRepeated,
+    /// A unit on several shards was finished with this outcome.
+    UnitCommitted,
+    UnitAborted,
+    /// The requests of a unit became a transaction.
+    UnitFellBack,
+    /// A part had a script, or was the whole unit.
+    ScriptInPart,
+    LonePart,
+    /// A shard declined a part for this reason.
+    PartLate,
+    PartInConflict,
+    PartUnfit,
+    /// A shard voted out of turn, as after a wait for locks.
+    PartOvertaken,
+    UnitRetracted,
+    /// A router asked about an abandoned unit, or dropped its markers.
+    UnitQueried,
+    MarkerCollected,
+    /// A shard gave this answer to RETRACT or QUERY.
+    VoteMissing,
+    VotePinned,
+    MarkerFound,
+    /// While a shard was down, a key was written that units had used together with its keys.
+    ServedDuringOutage,
     /// A read asked for shared locks, having lost its soft ones.
     SharedRetry,
     /// A writer asked for a shared lock, or for the upgrade of one.

@@ -8,7 +8,7 @@ use shell::simulation;
 
 use crate::checks::{self, Stores};
 use crate::coverage::Situation;
-use crate::plan::{Host, MAX_SHARDS, Workload};
+use crate::plan::{Host, MAX_SHARDS};
 use crate::shared::{Phase, Shared};
 use crate::violation::{Invariant, require};
 
@@ -98,7 +98,7 @@ pub(crate) trait Cluster: Sized {
     fn ambush_commit(&mut self, shared: &Shared) -> anyhow::Result<()> {
         let earlier = checks::decided_transactions(self.stores())?;
         let until_ms = self.now_ms() + COMMIT_AMBUSH_TIMEOUT_MS;
-        while shared.workload == Workload::Transactions && self.now_ms() < until_ms {
+        while shared.workload.spans_shards() && self.now_ms() < until_ms {
             self.step()?;
             if !checks::decided_transactions(self.stores())?.is_subset(&earlier) {
                 shared.coverage.count(Situation::RouterLostInCommit);

@@ -8,6 +8,8 @@ use judge::register::{self, Action, NIL, Operation, Value};
 use judge::serializable::{self, Order, Snapshot, Transaction};
 use ring::{HashTags, KeyHash, RangeSet};
 
+use crate::losses;
+use crate::plan::Loss;
 use crate::violation::Invariant;
 
 /// The history of operations on registers, deleted and expiring keys, counters, groups and logs.
@@ -22,6 +24,7 @@ pub(crate) struct History {
     expiring: BTreeSet<String>,
     long_lived: BTreeSet<String>,
     lost: RangeSet,
+    loss: Option<Loss>,
     counters: BTreeMap<String, Vec<append::Operation>>,
     pub(crate) groups: KeyGroups,
     pub(crate) transactions: Vec<Transaction>,
@@ -106,6 +109,12 @@ impl History {
         self.lost = self.lost.union(ranges);
     }
 
+    /// Leaves only the checks that hold although any key may lose acknowledged writes.
+    pub(crate) fn expect_loss(&mut self, loss: Loss) {
+        self.record_lost(&RangeSet::full());
+        self.loss = Some(loss);
+    }
+
     /// Whether the key was in a lost range.
     pub(crate) fn is_lost(&self, key: &str) -> bool {
         let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
@@ -165,8 +174,12 @@ impl History {
             register::check(operations)
                 .map_err(|detail| Invariant::NoStaleFunction.violated(detail))?;
         }
+        if let Some(loss) = self.loss {
+            return losses::check(&self.transactions, &self.snapshots, loss);
+        }
         if self.order == Order::Strict {
             serializable::check_prefix(&self.transactions, self.has_full_disk)
+                .and_then(|()| losses::check_saved_prefixes(&self.transactions, &self.snapshots))
                 .map_err(|detail| Invariant::Prefix.violated(detail))?;
         }
         serializable::check(&self.transactions, &self.snapshots, self.order)

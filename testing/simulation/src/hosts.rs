@@ -43,7 +43,7 @@ pub(crate) async fn run_client(shared: Rc<Shared>, number: usize) -> turmoil::Re
     let outcome = match shared.workload {
         Workload::Strings => return client::run(shared, number).await,
         Workload::Queues => queues::run(&shared, number).await,
-        Workload::Transactions => transactions::run(&shared, number).await,
+        Workload::Transactions | Workload::Pipelines => transactions::run(&shared, number).await,
         Workload::Types => types::run(&shared, number).await,
         Workload::Cache => cache::run(&shared, number).await,
     };

@@ -9,6 +9,7 @@ mod driver;
 mod history;
 mod hosts;
 mod ledger;
+mod losses;
 mod pages;
 mod plan;
 mod replicated;

@@ -49,8 +49,25 @@ pub(crate) enum Workload {
     Types,
     /// Run transactions, scripts and commands across shards, among plain commands on their keys.
     Transactions,
+    /// Like `transactions`, but mostly with pipelines that run as units or as reads with marks.
+    Pipelines,
     /// Overfill databases that evict, let hash fields expire, and replace functions.
     Cache,
+}
+
+impl Workload {
+    /// Whether its requests often need transactions or units.
+    pub(crate) const fn spans_shards(self) -> bool {
+        matches!(self, Self::Transactions | Self::Pipelines)
+    }
+}
+
+/// A fault that destroys acknowledged writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// Power failures under `everysec`.
+    Unsynced,
+    Volume,
 }
 
 /// The configuration and event schedule of one run.
@@ -59,6 +76,10 @@ pub(crate) struct Plan {
     pub(crate) is_replicated: bool,
     /// Whether the only fault is the outage of one router, so that waiting times can be checked.
     pub(crate) is_calm: bool,
+    /// The shard whose outage is the only fault, so that the others must keep serving.
+    pub(crate) absent_shard: Option<usize>,
+    /// What the pipeline workload may lose.
+    pub(crate) loss: Option<Loss>,
     /// Whether all clients of the transaction workload keep using one log, which gets a nominee.
     pub(crate) has_hot_log: bool,
     /// Whether the transaction workload's outages freeze routers, instead of killing them.
@@ -184,6 +205,8 @@ impl Plan {
         let mut plan = Self {
             is_replicated: false,
             is_calm: false,
+            absent_shard: None,
+            loss: None,
             has_hot_log: matches!(seed % 10, 1 | 4 | 7),
             freezes_routers: seed % 4 < 2,
             orders_per_key: seed % 13 < 2,
@@ -248,7 +271,7 @@ impl Plan {
 
     /// Leaves out the events that a workload cannot be checked under, and adds those that it needs.
     pub(crate) fn adapted_to(mut self, workload: Workload, seed: u64) -> Self {
-        if matches!(workload, Workload::Types | Workload::Transactions | Workload::Cache) {
+        if !matches!(workload, Workload::Strings | Workload::Queues) {
             self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
         }
         // The setting for notifications could be lost with the only volume.
@@ -263,7 +286,7 @@ impl Plan {
                 }
             }
         }
-        if workload == Workload::Transactions {
+        if workload.spans_shards() {
             // Another router must finish the commits of one that has died.
             self.routers = self.routers.max(2);
             if self.has_hot_log {
@@ -281,6 +304,9 @@ impl Plan {
             if seed % 6 == 2 {
                 self.let_clocks_drift(&mut Rng::new(seed));
             }
+        }
+        if workload == Workload::Pipelines && !self.is_replicated {
+            self.add_unit_faults(seed, &mut Rng::new(seed.rotate_left(32)));
         }
         self
     }

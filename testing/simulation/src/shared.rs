@@ -136,11 +136,16 @@ impl Shared {
     pub(crate) fn new(plan: Plan, workload: Workload, trace: Trace, root: &Path) -> Rc<Self> {
         let initial = (0..plan.shards).map(|number| format!("kv-{number}")).collect();
         let mut history = History::default();
-        if workload == Workload::Transactions {
+        if workload.spans_shards() {
             history.groups = KeyGroups::with_transactions();
         }
         if plan.orders_per_key {
             history.order = Order::PerKey;
+        }
+        let true_replies = Rc::<TrueReplies>::default();
+        if let Some(loss) = plan.loss {
+            history.expect_loss(loss);
+            true_replies.suspend();
         }
         Rc::new(Self {
             plan,
@@ -148,7 +153,7 @@ impl Shared {
             trace,
             coverage: Coverage::default(),
             history: RefCell::new(history),
-            true_replies: Rc::default(),
+            true_replies,
             ledgers: RefCell::default(),
             published: RefCell::default(),
             observed: Observed::default(),
@@ -204,9 +209,9 @@ impl Shared {
         builder
     }
 
-    /// Counts the situations of the transaction workload that only its packets show.
+    /// Counts the situations of transactions and units that only its packets show.
     pub(crate) fn sample_traffic(&self, sim: &turmoil::Sim<'_>) {
-        if self.workload == Workload::Transactions {
+        if self.workload.spans_shards() {
             self.traffic.borrow_mut().sample(sim, &self.coverage);
         }
     }

@@ -22,7 +22,7 @@ pub(crate) struct TrueReplies {
 }
 
 impl TrueReplies {
-    /// Ends the check, because a disk is full or a router sees an older cluster version.
+    /// Ends the check, because a disk is full or may lose its receipts.
     pub(crate) fn suspend(&self) {
         self.is_suspended.set(true);
     }

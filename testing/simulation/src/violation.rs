@@ -42,9 +42,12 @@ pub(crate) enum Invariant {
     AtomicGroups,
     StrictlySerializable,
     Prefix,
+    AtMostOnce,
+    OneOutcome,
     Exclusion,
     NoStarvation,
     PromptRecovery,
+    OthersServe,
     RetriesStop,
     // Caches.
     EvictionByPolicy,

@@ -169,11 +169,11 @@ impl World<'_> {
             }
             Event::Kill(host) => self.kill(host, |n_unsynced| n_unsynced)?,
             Event::PowerLoss(shard) => {
-                let loses = self.shared.plan.syncs_always;
+                let loses = self.shared.plan.syncs_always || self.shared.plan.loss.is_some();
                 self.kill(Host::Shard(shard), |n_unsynced| match loses {
                     true => simulation::next_u64() as usize % (n_unsynced + 1),
-                    // With `everysec`, a power loss may lose acknowledged writes, which the history
-                    // check would report. So keep them all.
+                    // With `everysec`, a power loss may lose acknowledged writes, which this run
+                    // does not expect. So keep them all.
                     false => n_unsynced,
                 })?;
             }

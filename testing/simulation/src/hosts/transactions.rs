@@ -1,8 +1,9 @@
-//! Shell. A simulated client of the transaction workload. On separate connections, it appends to
-//! logs, uses the key groups, and rescues or watches keys that are about to expire.
+//! Shell. A simulated client of the transaction and pipeline workloads. On separate connections, it
+//! appends to logs, uses the key groups, and rescues or watches keys that are about to expire.
 
 mod expiry;
 pub(super) mod logs;
+mod outage;
 mod recovery;
 mod session;
 
@@ -18,6 +19,7 @@ use super::below;
 use super::client::text_of;
 use crate::collection::words;
 use crate::coverage::Situation;
+use crate::plan::Workload;
 use crate::shared::Shared;
 use crate::violation::require;
 use session::{RETRY_INTERVAL, Session, eval};
@@ -39,14 +41,23 @@ const INSPECT: &str = "local ttls = {redis.call('PTTL', KEYS[1]), redis.call('PT
 
 /// Runs the workload, the check of recovery and the final reads. Fails if it finds a violation.
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
-    let recovery = async { if number == 0 { recovery::run(shared, number).await } else { Ok(()) } };
-    tokio::try_join!(run_workload(shared, number), recovery)?;
+    let checks = async {
+        match (number, shared.workload) {
+            (0, Workload::Transactions) => recovery::run(shared, number).await,
+            (0, _) => outage::run(shared, number).await,
+            _ => Ok(()),
+        }
+    };
+    tokio::try_join!(run_workload(shared, number), checks)?;
     while shared.n_idle.get() < shared.plan.clients {
         sleep(RETRY_INTERVAL).await;
     }
     // These are plain commands, so they also show that no key has remained locked.
     match number {
-        0 => logs::read_all(Session::new(shared, number)).await,
+        0 => {
+            logs::read_all(Session::new(shared, number)).await?;
+            recovery::count_situations(shared).await
+        }
         1 => read_groups(Session::new(shared, number)).await,
         _ => Ok(()),
     }
@@ -57,7 +68,7 @@ async fn run_workload(shared: &Shared, number: usize) -> anyhow::Result<()> {
     session().wait_for_cluster().await;
     tokio::try_join!(logs::run(session()), logs::run(session()), use_groups(session()), async {
         match number {
-            0 => rescue_keys(session()).await,
+            0 if shared.plan.loss.is_none() => rescue_keys(session()).await,
             1 => expiry::run(session()).await,
             _ => Ok(()),
         }

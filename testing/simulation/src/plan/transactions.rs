@@ -1,6 +1,6 @@
-//! Pure. The faults that the transaction workload adds to a plan.
+//! Pure. The faults that the transaction and pipeline workloads add to a plan.
 
-use super::{CONTENTION_MS, DEAD_ROUTER_MS, Event, Host, Plan, Rng};
+use super::{CONTENTION_MS, DEAD_ROUTER_MS, Event, Host, Loss, Plan, Rng};
 
 /// How far a drifting wall clock gets ahead in the transaction workload.
 const MAX_DRIFT_MS: u32 = 60;
@@ -71,6 +71,40 @@ impl Plan {
         if rng.chance(40) {
             self.delay_steps_across_handoffs(rng);
         }
+        self.events.sort_by_key(|(at, _)| *at);
+    }
+
+    /// Of ten seeds, one has only a shard's outage, one loses unsynced writes, and one a volume.
+    pub(super) fn add_unit_faults(&mut self, seed: u64, rng: &mut Rng) {
+        let shard = rng.below(self.shards);
+        let host = Host::Shard(shard);
+        match seed % 10 {
+            3 => {
+                self.absent_shard = Some(shard);
+                self.faults_end_ms = CONTENTION_MS + DEAD_ROUTER_MS;
+                let outage = rng.one_of(&[Event::Kill(host), Event::Clog(host)]);
+                // The outage ends with the fault phase, whose last event must be at its end.
+                self.events = vec![(CONTENTION_MS, outage), (self.faults_end_ms, Event::Heal)];
+            }
+            6 => {
+                (self.loss, self.syncs_always) = (Some(Loss::Unsynced), false);
+                for _ in 0..BRIEF_FAULTS {
+                    let (at, shard) = (self.some_time(rng), rng.below(self.shards));
+                    let restart = (at + 20, Event::Restart(Host::Shard(shard)));
+                    self.events.extend([(at, Event::PowerLoss(shard)), restart]);
+                }
+            }
+            9 => {
+                self.loss = Some(Loss::Volume);
+                let (at, router) = (self.some_time(rng), Host::Router(rng.below(self.routers)));
+                self.events
+                    .extend([Event::LoseVolume(shard), Event::Kill(router)].map(|it| (at, it)));
+                self.events.extend([host, router].map(|it| (at + 200, Event::Restart(it))));
+            }
+            _ => {}
+        }
+        self.has_archiver &= self.loss.is_none();
+        self.has_close_clocks &= self.loss.is_none();
         self.events.sort_by_key(|(at, _)| *at);
     }
 

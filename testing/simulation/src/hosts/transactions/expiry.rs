@@ -43,7 +43,11 @@ async fn observe(
         let declared = &keys[..below(keys.len() + 1)];
         let mut arguments = [&[declared.len().to_string()], declared, keys].concat();
         arguments.extend((below(2) == 0).then(|| "time".to_owned()));
-        let reply = session.call(&[eval(OBSERVE, arguments)]).await?;
+        let reply = if below(2) == 0 {
+            session.call(&[eval(OBSERVE, arguments)]).await?
+        } else {
+            observe_in_unit(session, keys).await?
+        };
         let reply = reply.filter(|_| session.shared.has_close_clocks());
         let Some(Value::Array(Some(reply))) = reply else { return Ok(()) };
         let n_live = reply.first().and_then(Value::as_integer);
@@ -62,4 +66,16 @@ async fn observe(
     require!(reply != Some(Value::Integer(1)), StrictlySerializable, "{} has revived", keys[2]);
     session.shared.coverage.count(Situation::SimultaneousExpiry);
     Ok(())
+}
+
+/// Like [`OBSERVE`] without the time, as a transaction that writes, so that it suits a unit.
+async fn observe_in_unit(
+    session: &mut Session<'_>,
+    [token, members, leases]: &[String; 3],
+) -> anyhow::Result<Option<Value>> {
+    let (exists, has_field) = (format!("EXISTS {token} {members}"), format!("HEXISTS {leases} f"));
+    let requests = ["MULTI", &exists, &has_field, "INCR observations", "EXEC"].map(words);
+    let Some(Value::Array(Some(replies))) = session.call(&requests).await? else { return Ok(None) };
+    let n_live = replies.iter().take(2).filter_map(Value::as_integer).sum();
+    Ok(Some(Value::Array(Some(vec![Value::Integer(n_live)]))))
 }

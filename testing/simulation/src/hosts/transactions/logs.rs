@@ -2,12 +2,13 @@
 //! [`judge::serializable`]. A log is a string or a list. All clients contend for a few at a time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use judge::client_error::ErrorKind;
 use judge::serializable::{Access, Action, Key, Outcome, Token, Transaction};
 use resp::Value;
-use ring::{HashTags, KeyHash, Ring};
+use ring::{HashTags, KeyHash, Point, Ring};
 use tokio::time::sleep;
 
 use super::session::{RETRY_INTERVAL, Session, eval, micros_of};
@@ -15,6 +16,7 @@ use crate::collection::{Words, words};
 use crate::coverage::Situation;
 use crate::hosts::below;
 use crate::hosts::client::text_of;
+use crate::plan::Workload;
 use crate::shared::Shared;
 use crate::violation::Invariant;
 
@@ -62,6 +64,10 @@ fn name(key: Key) -> String {
     format!("log-{{{}}}-{key}", key / 2)
 }
 
+pub(super) fn point_of(name: &str) -> Point {
+    KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }.point(name.as_bytes())
+}
+
 const fn is_list(key: Key) -> bool {
     key % 3 == 2
 }
@@ -91,7 +97,9 @@ fn n_logs(shared: &Shared) -> usize {
 }
 
 fn n_active(shared: &Shared) -> usize {
-    3 + shared.plan.shared_keys as usize / 4
+    let n_keys = shared.plan.shared_keys as usize;
+    // Units that always conflict would become transactions.
+    if shared.workload == Workload::Pipelines { 4 + 2 * n_keys } else { 3 + n_keys / 4 }
 }
 
 /// The strings from `first` on that have different slots.
@@ -111,8 +119,7 @@ pub(super) fn busy_keys(shared: &Shared) -> Vec<Key> {
 pub(super) fn unused_keys(shared: &Shared) -> anyhow::Result<Vec<Key>> {
     const N_CANDIDATES: usize = 100;
     let ring = Ring::from_document(shared.document.borrow().1.as_ref().context("no ring")?)?;
-    let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
-    let owner = |key: Key| ring.owner_index(hash.point(name(key).as_bytes()));
+    let owner = |key: Key| ring.owner_index(point_of(&name(key)));
     let mut candidates = strings_from(n_logs(shared)).take(N_CANDIDATES);
     let mut keys = Vec::from_iter(candidates.by_ref().take(MAX_STEPS - 1));
     keys.extend(candidates.find(|key| owner(*key) != owner(keys[0])));
@@ -169,6 +176,20 @@ impl Request {
         Self { form, steps, is_timed }
     }
 
+    /// A request that suits a unit, or a run of reads unless it `may_write`.
+    fn divisible(shared: &Shared, may_write: bool) -> Self {
+        let (form, n_steps) = match below(if may_write { 10 } else { 6 }) {
+            0..=4 => (Form::Plain, 1),
+            5 => (Form::Mget, 2 + below(MAX_STEPS)),
+            6..=8 => (Form::Multi, 1 + below(MAX_STEPS)),
+            _ => (Form::Script { n_declared: 1 }, 1),
+        };
+        let step = || Step::random(shared, may_write && form != Form::Mget && below(5) < 3);
+        let steps =
+            std::iter::repeat_with(step).filter(|it| form != Form::Mget || !is_list(it.key));
+        Self { form, steps: steps.take(n_steps).collect(), is_timed: false }
+    }
+
     fn read(key: Key) -> Self {
         Self { form: Form::Plain, steps: vec![Step { key, token: None }], is_timed: false }
     }
@@ -190,7 +211,8 @@ impl Request {
             Form::Script { n_declared } => {
                 let keys = [n_declared.to_string()].into_iter().chain(names.take(n_declared));
                 // A router remembers which scripts leave their slot, so some must be new to it.
-                let script = format!("{SCRIPT} -- {}", self.steps[0].key);
+                let variant = if n_declared == self.steps.len() { 0 } else { self.steps[0].key };
+                let script = format!("{SCRIPT} -- {variant}");
                 vec![eval(&script, keys.chain(lines).collect())]
             }
         }
@@ -235,6 +257,13 @@ impl Request {
 pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
     let shared = session.shared;
     while session.think().await {
+        if shared.workload == Workload::Pipelines && below(20) > 0 {
+            let may_write = below(3) > 0;
+            let max_depth = if below(10) == 0 { MAX_PIPELINE_DEPTH } else { MAX_STEPS };
+            let requests = (0..=below(max_depth)).map(|_| Request::divisible(shared, may_write));
+            record(shared, pipeline(&mut session, &Vec::from_iter(requests)).await?);
+            continue;
+        }
         if below(4) == 0 && !is_lull(shared) {
             check_and_append(&mut session).await?;
             continue;
@@ -308,7 +337,15 @@ async fn pipeline(
     let shared = session.shared;
     let commands = Vec::from_iter(requests.iter().map(Request::commands));
     let called = shared.history.borrow_mut().tick();
-    session.send(commands.iter().flatten()).await;
+    let is_split = shared.workload == Workload::Pipelines && below(4) == 0;
+    let (first, rest) =
+        commands.split_at(if is_split { 1 + below(commands.len()) } else { commands.len() });
+    session.send(first.iter().flatten()).await;
+    if !rest.is_empty() {
+        // The rest arrives while a run is in flight.
+        sleep(Duration::from_millis(below(shared.plan.latency_max_ms as usize) as u64)).await;
+        session.send_more(rest.iter().flatten()).await;
+    }
     let mut transactions = Vec::new();
     for (request, commands) in requests.iter().zip(&commands) {
         let reply = session.receive(commands).await?;

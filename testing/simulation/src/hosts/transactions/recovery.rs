@@ -102,38 +102,30 @@ impl Load<'_> {
         // Only this router writes the new logs, so their nominee is one of its own workers.
         let router = (0..plan.routers).max_by_key(|it| plan.workers[*it]).unwrap_or(0);
         let mut writers = self.connect(router..router + 1, N_WRITERS).await;
-        let n_retries = self.total(RETRIES).await?;
-        let n_forwards = self.total(FORWARDS).await?;
+        let n_retries = total(self.shared, RETRIES).await?;
+        let n_forwards = total(self.shared, FORWARDS).await?;
         for _ in 0..N_SINGLE_WRITES {
             write(&mut writers[..1], &keys, &[1]).await?;
             self.expect_recovery_from("one write").await?;
         }
         // Reads that exclude each other would get a nominee, which would hide their retries.
         require!(
-            self.total(FORWARDS).await? == n_forwards,
+            total(self.shared, FORWARDS).await? == n_forwards,
             RetriesStop,
             "one writer has made the reads contend with each other"
         );
 
-        let n_forwards = self.counter(router, FORWARDS).await?;
+        let n_forwards = counter(self.shared, router, FORWARDS).await?;
         write(&mut writers, &keys, &BURST).await?;
-        if self.counter(router, FORWARDS).await? > n_forwards {
+        if counter(self.shared, router, FORWARDS).await? > n_forwards {
             coverage.count(Situation::ForwardedWithinRouter);
         }
         self.expect_recovery_from("a burst").await?;
 
         write(&mut self.connect(0..plan.routers, N_WRITERS).await, &keys, &OVERLOAD).await?;
         self.expect_recovery_from("an overload").await?;
-        if self.total(RETRIES).await? > n_retries {
+        if total(self.shared, RETRIES).await? > n_retries {
             coverage.count(Situation::RetriesStopped);
-        }
-        for (field, situation) in [
-            ("ringkv_marked_reads", Situation::MarkedRead),
-            ("ringkv_marked_read_fallbacks", Situation::MarkedReadFellBack),
-        ] {
-            if self.total(field).await? > 0 {
-                coverage.count(situation);
-            }
         }
         self.keys.take();
         Ok(())
@@ -160,9 +152,9 @@ impl Load<'_> {
 
     /// Counts the retries during each reader's next [`QUIET_READS`].
     async fn further_retries(&self) -> anyhow::Result<u64> {
-        let earlier = self.total(RETRIES).await?;
+        let earlier = total(self.shared, RETRIES).await?;
         self.wait_for_reads(QUIET_READS).await;
-        Ok(self.total(RETRIES).await? - earlier)
+        Ok(total(self.shared, RETRIES).await? - earlier)
     }
 
     async fn wait_for_reads(&self, n_each: u64) {
@@ -171,21 +163,32 @@ impl Load<'_> {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
 
-    async fn total(&self, field: &str) -> anyhow::Result<u64> {
-        let counters = (0..self.shared.plan.routers).map(|router| self.counter(router, field));
-        Ok(try_join_all(counters).await?.into_iter().sum())
+/// Counts the situations that the routers' statistics show.
+pub(super) async fn count_situations(shared: &Shared) -> anyhow::Result<()> {
+    for (field, situation) in [
+        ("ringkv_marked_reads", Situation::MarkedRead),
+        ("ringkv_marked_read_repeats", Situation::MarkedReadRepeated),
+        ("ringkv_marked_read_fallbacks", Situation::MarkedReadFellBack),
+        ("ringkv_unit_fallbacks", Situation::UnitFellBack),
+    ] {
+        (0..total(shared, field).await?).for_each(|_| shared.coverage.count(situation));
     }
+    Ok(())
+}
 
-    /// Reads a field of a router's INFO.
-    async fn counter(&self, router: usize, field: &str) -> anyhow::Result<u64> {
-        let address = format!("router-{router}:{RESP_PORT}");
-        let info = text_of(
-            &Connection::open(self.shared, &address).await?.call(&["INFO", "stats"]).await?,
-        );
-        let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        Ok(value.with_context(|| format!("INFO lacks {field}: {info}"))?.parse()?)
-    }
+async fn total(shared: &Shared, field: &str) -> anyhow::Result<u64> {
+    let counters = (0..shared.plan.routers).map(|router| counter(shared, router, field));
+    Ok(try_join_all(counters).await?.into_iter().sum())
+}
+
+/// Reads a field of a router's INFO.
+async fn counter(shared: &Shared, router: usize, field: &str) -> anyhow::Result<u64> {
+    let address = format!("router-{router}:{RESP_PORT}");
+    let info = text_of(&Connection::open(shared, &address).await?.call(&["INFO", "stats"]).await?);
+    let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    Ok(value.with_context(|| format!("INFO lacks {field}: {info}"))?.parse()?)
 }
 
 /// Has all sessions append to the logs at once, each in pipelines of these depths.

@@ -83,6 +83,11 @@ impl<'a> Session<'a> {
     /// Sends requests in one write.
     pub(super) async fn send(&mut self, requests: impl IntoIterator<Item = &Words>) {
         self.connect().await;
+        self.send_more(requests).await;
+    }
+
+    /// Like [`Self::send`], but only on the connection of the previous requests.
+    pub(super) async fn send_more(&mut self, requests: impl IntoIterator<Item = &Words>) {
         if let Some(connection) = &mut self.connection
             && connection.send(requests).await.is_err()
         {
