@@ -66,7 +66,8 @@ pub(crate) enum Situation {
     PartLate,
     PartInConflict,
     PartUnfit,
-    /// A shard voted out of turn, as after a wait for locks.
+    /// A shard voted in turn, or out of turn, as after a wait for locks.
+    PartVoted,
     PartOvertaken,
     UnitRetracted,
     /// A router asked about an abandoned unit, or dropped its markers.
@@ -138,6 +139,10 @@ impl Coverage {
         *self.0.borrow_mut().entry(situation).or_default() += 1;
     }
 
+    pub(crate) fn count_of(&self, situation: Situation) -> u64 {
+        self.0.borrow().get(&situation).copied().unwrap_or(0)
+    }
+
     /// Counts the situations of balancing that a change of a shard's decisions shows.
     pub(crate) fn count_balancing(&self, before: &Decisions, after: &Decisions) {
         let Some(ring) = after.ring().filter(|ring| RingDocument::has_chosen_tokens(ring)) else {
@@ -164,7 +169,9 @@ impl Coverage {
 
     /// The count of every situation by name, including those that were never reached.
     pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
-        let count = |situation| self.0.borrow().get(situation).copied().unwrap_or(0);
-        Situation::value_variants().iter().map(|it| (format!("{it:?}"), count(it))).collect()
+        Situation::value_variants()
+            .iter()
+            .map(|it| (format!("{it:?}"), self.count_of(*it)))
+            .collect()
     }
 }

@@ -8,7 +8,7 @@ use shell::simulation;
 
 use crate::checks::{self, Stores};
 use crate::coverage::Situation;
-use crate::plan::{Host, MAX_SHARDS};
+use crate::plan::{Host, MAX_SHARDS, Workload};
 use crate::shared::{Phase, Shared};
 use crate::violation::{Invariant, require};
 
@@ -95,12 +95,18 @@ pub(crate) trait Cluster: Sized {
     }
 
     /// Runs until a transaction has just committed, which is the worst time for its router to die.
+    /// In the pipeline workload, it waits for a vote instead.
     fn ambush_commit(&mut self, shared: &Shared) -> anyhow::Result<()> {
         let earlier = checks::decided_transactions(self.stores())?;
         let until_ms = self.now_ms() + COMMIT_AMBUSH_TIMEOUT_MS;
+        let n_votes = shared.coverage.count_of(Situation::PartVoted);
         while shared.workload.spans_shards() && self.now_ms() < until_ms {
             self.step()?;
-            if !checks::decided_transactions(self.stores())?.is_subset(&earlier) {
+            if shared.workload == Workload::Pipelines {
+                if shared.coverage.count_of(Situation::PartVoted) > n_votes {
+                    break;
+                }
+            } else if !checks::decided_transactions(self.stores())?.is_subset(&earlier) {
                 shared.coverage.count(Situation::RouterLostInCommit);
                 break;
             }

@@ -305,8 +305,11 @@ impl Plan {
                 self.let_clocks_drift(&mut Rng::new(seed));
             }
         }
-        if workload == Workload::Pipelines && !self.is_replicated {
-            self.add_unit_faults(seed, &mut Rng::new(seed.rotate_left(32)));
+        if workload == Workload::Pipelines {
+            self.think_factor = 1;
+            if !self.is_replicated {
+                self.add_unit_faults(seed, &mut Rng::new(seed.rotate_left(32)));
+            }
         }
         self
     }

@@ -119,6 +119,7 @@ const fn situation_of(answer: &units::Answer, is_out_of_turn: bool) -> Option<Si
     use units::Answer::{Declined, Stands, Voted};
     Some(match answer {
         Voted { .. } if is_out_of_turn => Situation::PartOvertaken,
+        Voted { .. } => Situation::PartVoted,
         Declined { reason: Decline::Late, .. } => Situation::PartLate,
         Declined { reason: Decline::Conflict, .. } => Situation::PartInConflict,
         Declined { reason: Decline::Unfit, .. } => Situation::PartUnfit,

@@ -173,7 +173,12 @@ impl Client {
         let value = self.shared.history.borrow_mut().new_value();
         let called = self.shared.history.borrow_mut().tick();
         let text = value.to_string();
-        let reply = connection.call(&["SET", key, &text]).await;
+        let request = ["SET", key, &text];
+        let reply = if key == HOT_KEY {
+            connection.call(&request).await
+        } else {
+            connection.call_in_run(&request).await
+        };
         let (action, shown) = match &reply {
             Ok(Value::Simple(_)) => (Action::Write(value), "OK".to_owned()),
             Ok(Value::Error(error)) => {
@@ -219,9 +224,9 @@ impl Client {
         let key = format!("counter-{{{}-{}}}", self.number, next_u64() % 4);
         let called = self.shared.history.borrow_mut().tick();
         let (by, reply) = match next_u64() % 4 {
-            0 => (1, connection.call(&["EVAL", INCR, "1", &key]).await),
+            0 => (1, connection.call_in_run(&["EVAL", INCR, "1", &key]).await),
             1 => (2, increment_twice(connection, &key).await),
-            _ => (1, connection.call(&["INCR", &key]).await),
+            _ => (1, connection.call_in_run(&["INCR", &key]).await),
         };
         let is_done = matches!(reply, Ok(Value::Integer(_)));
         self.record(&format!("increment {key} by {by}"), &format!("{reply:?}"), is_done);
@@ -268,7 +273,7 @@ impl Client {
         if next_u64().is_multiple_of(2) {
             sleep(Duration::from_micros(next_u64() % 300_000)).await;
         }
-        let reply = connection.call(&["DEL", &key]).await?;
+        let reply = connection.call_in_run(&["DEL", &key]).await?;
         let is_deleted = matches!(reply, Value::Integer(_));
         self.record(&format!("DEL {key}"), &format!("{reply:?}"), is_deleted);
         if is_deleted {
@@ -287,7 +292,7 @@ impl Client {
         let key = format!("expiring-{{{}-{}}}", self.number, self.n_temporary);
         let is_soon = next_u64().is_multiple_of(2);
         let ttl_ms = if is_soon { SHORT_TTL_MS } else { LONG_TTL_MS };
-        let reply = connection.call(&["SET", &key, "x", "PX", &ttl_ms.to_string()]).await?;
+        let reply = connection.call_in_run(&["SET", &key, "x", "PX", &ttl_ms.to_string()]).await?;
         let is_written = matches!(reply, Value::Simple(_));
         self.record(&format!("SET {key} PX {ttl_ms}"), &format!("{reply:?}"), is_written);
         if is_written {
@@ -378,7 +383,7 @@ async fn increment_twice(connection: &mut Connection, key: &str) -> anyhow::Resu
     for words in [&["MULTI"][..], &["INCR", key], &["INCR", key]] {
         connection.call(words).await?;
     }
-    Ok(match connection.call(&["EXEC"]).await? {
+    Ok(match connection.call_in_run(&["EXEC"]).await? {
         Value::Array(Some(mut values)) => values.pop().unwrap_or(Value::Array(None)),
         reply => reply,
     })

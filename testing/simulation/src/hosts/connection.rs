@@ -12,11 +12,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
 use super::{RESP_PORT, below};
-use crate::collection::Words;
+use crate::collection::{Words, words};
 use crate::shared::Shared;
 use crate::true_replies::TrueReplies;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const ABSENT_KEYS: usize = 100;
 
 /// A RESP connection.
 pub(super) struct Connection {
@@ -43,6 +44,18 @@ impl Connection {
     pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
         self.send([&words.iter().map(|word| (*word).to_owned()).collect()]).await?;
         self.receive().await
+    }
+
+    /// Like [`Self::call`], but often pipelines a write without effect behind the request. That is
+    /// usually for another shard, so both run as a unit.
+    pub(super) async fn call_in_run(&mut self, request: &[&str]) -> anyhow::Result<Value> {
+        if below(3) > 0 {
+            return self.call(request).await;
+        }
+        let request = request.iter().map(|word| (*word).to_owned()).collect();
+        self.send([&request, &words(&format!("DEL absent-{}", below(ABSENT_KEYS)))]).await?;
+        let reply = self.receive().await?;
+        self.receive().await.and(Ok(reply))
     }
 
     /// Sends requests in one write, without waiting for their replies.

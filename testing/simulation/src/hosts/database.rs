@@ -103,8 +103,12 @@ impl<'a> Session<'a> {
             }
         };
         let mut reply = Value::Null;
-        for words in requests {
-            reply = connection.call(&words).await?;
+        for (index, words) in requests.iter().enumerate() {
+            reply = if index + 1 < requests.len() {
+                connection.call(words).await?
+            } else {
+                connection.call_in_run(words).await?
+            };
             if let Value::Error(_) = reply {
                 return Ok(reply);
             }

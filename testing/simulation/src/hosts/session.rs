@@ -49,7 +49,7 @@ impl<'a> Session<'a> {
         let Some(connection) = &mut self.connection else { return Ok(Outcome::Refused) };
         let elements: Vec<String> = ids.iter().copied().map(element).collect();
         let all: Vec<&str> = words.iter().copied().chain(elements.iter().map(|it| &**it)).collect();
-        let (outcome, shown) = match connection.call(&all).await {
+        let (outcome, shown) = match connection.call_in_run(&all).await {
             Ok(Value::Error(error)) => {
                 let error = String::from_utf8_lossy(&error).into_owned();
                 match ErrorKind::from_reply(&error) {

@@ -1,11 +1,15 @@
 //! Pure. The faults that the transaction and pipeline workloads add to a plan.
 
+use transactions::ABANDONED_AFTER;
+
 use super::{CONTENTION_MS, DEAD_ROUTER_MS, Event, Host, Loss, Plan, Rng};
 
 /// How far a drifting wall clock gets ahead in the transaction workload.
 const MAX_DRIFT_MS: u32 = 60;
 /// Number of brief faults that interrupt transactions without stopping the clients for long.
 const BRIEF_FAULTS: u32 = 16;
+/// Number of times that a router returns while its units are being recovered.
+const RECOVERY_RACES: usize = 3;
 
 impl Plan {
     /// Replaces the steps of clocks with drift. A key that moves to a slower clock would see that
@@ -98,14 +102,47 @@ impl Plan {
                 self.loss = Some(Loss::Volume);
                 let (at, router) = (self.some_time(rng), Host::Router(rng.below(self.routers)));
                 self.events
-                    .extend([Event::LoseVolume(shard), Event::Kill(router)].map(|it| (at, it)));
+                    .extend([Event::Kill(router), Event::LoseVolume(shard)].map(|it| (at, it)));
                 self.events.extend([host, router].map(|it| (at + 200, Event::Restart(it))));
             }
             _ => {}
         }
+        if !self.is_calm && self.absent_shard.is_none() {
+            for _ in 0..RECOVERY_RACES {
+                self.append_recovery_race(rng);
+            }
+        }
         self.has_archiver &= self.loss.is_none();
         self.has_close_clocks &= self.loss.is_none();
         self.events.sort_by_key(|(at, _)| *at);
+    }
+
+    /// Extends the fault phase by the absence of a router, which returns while the others recover
+    /// its units. They have trouble reaching one shard meanwhile.
+    fn append_recovery_race(&mut self, rng: &mut Rng) {
+        let (router, shard) = (rng.below(self.routers), rng.below(self.shards));
+        let (own, other) = (Host::Router(router), Host::Router((router + 1) % self.routers));
+        let host = Host::Shard(shard);
+        let (leave, come_back) = rng.one_of(&[
+            (Event::Clog(own), Event::Unclog(own)),
+            (Event::Freeze(router), Event::Thaw(router)),
+        ]);
+        let (trouble, relief) = rng.one_of(&[
+            (Event::Delay(other, host), Event::Unclog(other)),
+            (Event::Clog(host), Event::Unclog(host)),
+            (Event::PowerLoss(shard), Event::Restart(host)),
+        ]);
+        let start = self.faults_end_ms + 500;
+        self.events.push((self.faults_end_ms, Event::Heal));
+        let abandoned_ms = ABANDONED_AFTER.as_millis() as u32;
+        let mut around = |from, to| start + u64::from(rng.between(from, to));
+        self.events.extend([
+            (start, leave),
+            (around(abandoned_ms - 100, abandoned_ms + 200), trouble),
+            (around(abandoned_ms, abandoned_ms + 900), come_back),
+            (around(abandoned_ms + 300, abandoned_ms + 900), relief),
+        ]);
+        self.faults_end_ms = start + u64::from(abandoned_ms) + 900;
     }
 
     /// Holds back a router's messages to a shard from the start of each rescaling, so that a step

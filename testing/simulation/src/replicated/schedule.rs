@@ -126,6 +126,21 @@ impl Schedule {
         }
         schedule
     }
+
+    /// Starts a run of random faults with failovers that strike at votes, sometimes together with
+    /// the loss of a router.
+    pub(super) fn add_unit_faults(&mut self, rng: &mut Rng) {
+        if !self.steps.contains(&Step::Scale) {
+            return;
+        }
+        for _ in 0..rng.between(2, 4) {
+            let router_fault = rng.one_of(&[Fault::KillRouter, Fault::FreezeRouter]);
+            let router_fault = Step::Strike(router_fault, rng.between(100, 3_000).into());
+            let failover = [Step::Strike(rng.one_of(Fault::DEPOSING), 500), Step::Wait(1_500)];
+            self.steps
+                .splice(1..1, rng.chance(50).then_some(router_fault).into_iter().chain(failover));
+        }
+    }
 }
 
 fn random_steps(rng: &mut Rng) -> Vec<Step> {

@@ -19,6 +19,10 @@ use crate::violation::require;
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum think time between operations.
 const MAX_THINK_US: u64 = 40_000;
+/// After the faults and this many operations, clients slow down. A shard may need half a minute to
+/// retire, because its markers must be collected first.
+const ENOUGH_OPERATIONS: u64 = 4_000;
+const IDLE_THINK_FACTOR: u64 = 20;
 /// The longest wait for a reply in a calm run, before and after a router has failed.
 const MAX_CONTENDED_WAIT: Duration = Duration::from_secs(2);
 const MAX_BLOCKED_WAIT: Duration = Duration::from_secs(5);
@@ -52,7 +56,10 @@ impl<'a> Session<'a> {
 
     /// Waits for a think time and for a connection. Returns whether the workload continues.
     pub(super) async fn think(&mut self) -> bool {
-        let think_us = next_u64() % (MAX_THINK_US * self.shared.plan.think_factor);
+        let n_operations = self.shared.history.borrow().n_operations;
+        let is_idling = self.shared.is_healed.get() && n_operations > ENOUGH_OPERATIONS;
+        let factor = if is_idling { IDLE_THINK_FACTOR } else { self.shared.plan.think_factor };
+        let think_us = next_u64() % (MAX_THINK_US * factor);
         sleep(Duration::from_micros(think_us)).await;
         // Without this, all clients would end up on the router that has lived the longest.
         self.connection.take_if(|_| below(20) == 0);
