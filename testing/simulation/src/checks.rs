@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use engine::Engine;
@@ -11,6 +12,7 @@ use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
 use ring::{ClusterVersion, RangeSet, Ring, RingRange};
 use store::{Durability, Store, StoreConfig, TransactionRecordKind};
+use transactions::{Limits, Participant, Usage};
 
 use crate::coverage::Situation;
 use crate::pages::{self, Census};
@@ -58,12 +60,21 @@ pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()>
         let n_pages = census.n_garbage;
         require!(n_pages == 0, NoGarbage, "{name} keeps {n_pages} pages of former collections");
         require!(census.n_expiring_hashes == 0, NoGarbage, "{name} keeps fields with TTLs");
-        let store =
-            Store::without_thread(Arc::clone(engine), StoreConfig::small(Durability::Always));
-        let segments = store.writer().and_then(|mut writer| writer.votes().take_loaded());
-        require!(segments == Some(Vec::new()), NoGarbage, "{name} keeps votes or markers");
+        let Usage { votes, markers, .. } = stored_units(Arc::clone(engine))?;
+        require!(votes == 0, NoGarbage, "{name} keeps {votes} votes");
+        let is_clean = markers == 0 || !shared.plan.awaits_markers;
+        require!(is_clean, NoGarbage, "{name} keeps {markers} markers");
     }
     Ok(())
+}
+
+/// Counts the votes and markers that a new leader would load.
+fn stored_units(engine: Arc<dyn Engine>) -> anyhow::Result<Usage> {
+    let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+    let mut writer = store.writer().context("a new store has no writer")?;
+    let mut participant = Participant::<()>::new(Limits { lock_bytes: 0, intent_bytes: 0 });
+    ensure!(participant.load_votes(writer.votes(), Duration::ZERO), "the log of votes is damaged");
+    Ok(participant.usage())
 }
 
 /// Checks the ranges that a process has started to serve.

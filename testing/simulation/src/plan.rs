@@ -92,6 +92,8 @@ pub(crate) struct Plan {
     pub(crate) has_close_clocks: bool,
     /// Whether an archiver's restore points take the place of snapshots.
     pub(crate) has_archiver: bool,
+    /// Whether the run waits for the last markers of units, which can take half a minute.
+    pub(crate) awaits_markers: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
     pub(crate) routers: usize,
@@ -214,6 +216,7 @@ impl Plan {
             has_observers: !seed.is_multiple_of(5),
             // No workload or schedule has this period, so the archiver meets them all.
             has_archiver: matches!(seed % 11, 1 | 4 | 9),
+            awaits_markers: seed % 17 < 4,
             shards: rng.between(1, 4) as usize,
             routers,
             workers: std::array::from_fn(|_| settings.one_of(&WORKERS)),

@@ -97,9 +97,7 @@ fn n_logs(shared: &Shared) -> usize {
 }
 
 fn n_active(shared: &Shared) -> usize {
-    let n_keys = shared.plan.shared_keys as usize;
-    // Units that always conflict would become transactions.
-    if shared.workload == Workload::Pipelines { 4 + 2 * n_keys } else { 3 + n_keys / 4 }
+    3 + shared.plan.shared_keys as usize / 4
 }
 
 /// The strings from `first` on that have different slots.
