@@ -179,11 +179,17 @@ impl History {
         }
         if self.order == Order::Strict {
             serializable::check_prefix(&self.transactions, self.has_full_disk)
-                .and_then(|()| losses::check_saved_prefixes(&self.transactions, &self.snapshots))
                 .map_err(|detail| Invariant::Prefix.violated(detail))?;
         }
         serializable::check(&self.transactions, &self.snapshots, self.order)
             .map_err(|detail| Invariant::StrictlySerializable.violated(detail))?;
+        // A full disk may have refused a write whose outcome is unknown.
+        if self.order == Order::Strict && !self.has_full_disk {
+            for snapshot in &self.snapshots {
+                serializable::check_snapshot_prefix(&self.transactions, snapshot)
+                    .map_err(|detail| Invariant::Prefix.violated(detail))?;
+            }
+        }
         self.groups
             .check(|key| self.is_lost(key))
             .map_err(|detail| Invariant::AtomicGroups.violated(detail))?;

@@ -1,4 +1,4 @@
-//! Pure. Checks what remains of the logs in a backup, and after acknowledged writes were lost.
+//! Pure. Checks what remains of the logs after acknowledged writes were lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,24 +17,6 @@ fn appends_in(transaction: &Transaction, logs: &Logs) -> Vec<bool> {
         Access::Read(_) | Access::Time(_) => None,
     });
     is_present.collect()
-}
-
-/// Checks that no snapshot has a write without the acknowledged ones before it in its pipeline.
-pub(crate) fn check_saved_prefixes(
-    history: &[Transaction],
-    snapshots: &[Snapshot],
-) -> Result<(), String> {
-    for Snapshot { action: logs, called, .. } in snapshots {
-        for pipeline in history.chunk_by(|one, next| one.called == next.called) {
-            let mut writes = pipeline.iter().filter(|it| it.action.outcome == Outcome::Committed);
-            if let Some(missing) = writes.find(|it| appends_in(it, logs).contains(&false))
-                && let Some(later) = writes.find(|it| appends_in(it, logs).contains(&true))
-            {
-                return Err(format!("the snapshot at {called} has {later:?} without {missing:?}"));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Checks that no write is repeated, and no refused one applied. Unless a volume is lost, each
