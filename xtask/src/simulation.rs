@@ -37,7 +37,7 @@ const REPLICATED_WORKLOADS: [&str; 7] =
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even a short campaign must reach.
-const COMMON_SITUATIONS: [&str; 17] = [
+const COMMON_SITUATIONS: [&str; 19] = [
     "FailoverDuringHandoff",
     "FieldExpired",
     "FieldTtlsTakenOver",
@@ -53,6 +53,8 @@ const COMMON_SITUATIONS: [&str; 17] = [
     "SharedRetry",
     "SnapshotAmongTransactions",
     "UndeclaredKeys",
+    "UnitCommitted",
+    "UnitFellBack",
     "WatchHeld",
     "WriterSharedKey",
 ];

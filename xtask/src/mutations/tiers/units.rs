@@ -2,7 +2,7 @@
 
 use planted::Bug;
 
-use super::Check::{self, Unit};
+use super::Check::{self, Simulation, Unit};
 
 pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
     (
@@ -10,26 +10,53 @@ pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Unit("kvnode", "a_part_is_answered_after_its_commit_and_applied_by_its_finish")],
     ),
     (
-        &[Bug::VoteWithoutReadLocks, Bug::VotesNotLoaded],
-        &[Unit("kvnode", "a_vote_holds_all_its_locks_through_a_failover_and_is_applied_once")],
+        &[Bug::VoteWithoutReadLocks],
+        &[
+            Unit("kvnode", "a_vote_holds_all_its_locks_through_a_failover_and_is_applied_once"),
+            Simulation("pipelines", "StrictlySerializable"),
+        ],
+    ),
+    (
+        &[Bug::VotesNotLoaded],
+        &[
+            Unit("kvnode", "a_vote_holds_all_its_locks_through_a_failover_and_is_applied_once"),
+            Simulation("pipelines", "Prefix"),
+        ],
     ),
     (
         &[Bug::FinishedVoteReturns],
         &[Unit("kvnode", "a_finished_vote_does_not_return_while_an_older_one_keeps_its_segment")],
     ),
-    (&[Bug::UnitIgnoresDecline], &[Unit("transactions", "a_unit_commits_only_with_all_its_votes")]),
+    (
+        &[Bug::UnitIgnoresDecline],
+        &[
+            Unit("transactions", "a_unit_commits_only_with_all_its_votes"),
+            Simulation("pipelines", "TrueReplies"),
+        ],
+    ),
     (
         &[Bug::PinnedVoteIsRetracted, Bug::AnswerBeforeSync],
         &[Unit("kvnode", "a_vote_can_be_retracted_until_recovery_has_pinned_it")],
     ),
     (&[Bug::QueryKeepsSession], &[Unit("kvnode", "a_part_that_was_found_missing_never_votes")]),
     (
-        &[Bug::FinishLeavesNoMarker, Bug::RetiresWithMarkers],
-        &[Unit("kvnode", "a_marker_stays_until_its_router_or_recovery_drops_it")],
+        &[Bug::FinishLeavesNoMarker],
+        &[
+            Unit("kvnode", "a_marker_stays_until_its_router_or_recovery_drops_it"),
+            Simulation("pipelines", "StrictlySerializable"),
+        ],
     ),
     (
-        &[Bug::LatePartVotes, Bug::PartIgnoresExpiry],
-        &[Unit("kvnode", "a_part_keeps_to_its_deadline")],
+        &[Bug::RetiresWithMarkers],
+        &[Unit("kvnode", "a_marker_stays_until_its_router_or_recovery_drops_it")],
+    ),
+    (&[Bug::LatePartVotes], &[Unit("kvnode", "a_part_keeps_to_its_deadline")]),
+    (
+        &[Bug::PartIgnoresExpiry],
+        &[
+            Unit("kvnode", "a_part_keeps_to_its_deadline"),
+            Simulation("pipelines", "StrictlySerializable"),
+        ],
     ),
     (
         &[Bug::BarrierIgnoresVotes],
@@ -37,7 +64,10 @@ pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
     ),
     (
         &[Bug::FreezeIgnoresVotes],
-        &[Unit("kvnode", "a_handoff_captures_a_finish_under_a_new_version_and_waits_for_it")],
+        &[
+            Unit("kvnode", "a_handoff_captures_a_finish_under_a_new_version_and_waits_for_it"),
+            Simulation("pipelines", "StrictlySerializable"),
+        ],
     ),
     (&[Bug::FlushIgnoresVotes], &[Unit("kvnode", "a_flush_is_ordered_after_the_votes")]),
     (
@@ -46,7 +76,10 @@ pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
     ),
     (
         &[Bug::PartDropsMessages],
-        &[Unit("kvnode", "a_part_declines_instead_of_dropping_its_events")],
+        &[
+            Unit("kvnode", "a_part_declines_instead_of_dropping_its_events"),
+            Simulation("queues", "NoSilentGap"),
+        ],
     ),
     (
         &[Bug::LostShardHasNotVoted],
@@ -54,6 +87,9 @@ pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
     ),
     (
         &[Bug::UnitWaitsForever],
-        &[Unit("router", "a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes")],
+        &[
+            Unit("router", "a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes"),
+            Simulation("pipelines", "OthersServe"),
+        ],
     ),
 ];
