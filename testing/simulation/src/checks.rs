@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use engine::Engine;
@@ -11,6 +12,7 @@ use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
 use ring::{ClusterVersion, RangeSet, Ring, RingRange};
 use store::{Durability, Store, StoreConfig, TransactionRecordKind};
+use transactions::{Limits, Participant, Usage};
 
 use crate::coverage::Situation;
 use crate::pages::{self, Census};
@@ -49,8 +51,8 @@ pub(crate) fn no_overlap(serving: &BTreeMap<String, RangeSet>) -> anyhow::Result
     Ok(())
 }
 
-/// Checks that no collection lacks a page, and that no page, expired field, intent or decision is
-/// left behind.
+/// Checks that no collection lacks a page, and that no page, expired field, intent, decision, vote
+/// or marker is left behind.
 pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()> {
     for (name, engine) in stores {
         let census = census(shared, name, Arc::clone(engine), &RangeSet::full())?;
@@ -58,8 +60,21 @@ pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()>
         let n_pages = census.n_garbage;
         require!(n_pages == 0, NoGarbage, "{name} keeps {n_pages} pages of former collections");
         require!(census.n_expiring_hashes == 0, NoGarbage, "{name} keeps fields with TTLs");
+        let Usage { votes, markers, .. } = stored_units(Arc::clone(engine))?;
+        require!(votes == 0, NoGarbage, "{name} keeps {votes} votes");
+        let is_clean = markers == 0 || !shared.plan.awaits_markers;
+        require!(is_clean, NoGarbage, "{name} keeps {markers} markers");
     }
     Ok(())
+}
+
+/// Counts the votes and markers that a new leader would load.
+fn stored_units(engine: Arc<dyn Engine>) -> anyhow::Result<Usage> {
+    let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+    let mut writer = store.writer().context("a new store has no writer")?;
+    let mut participant = Participant::<()>::new(Limits { lock_bytes: 0, intent_bytes: 0 });
+    ensure!(participant.load_votes(writer.votes(), Duration::ZERO), "the log of votes is damaged");
+    Ok(participant.usage())
 }
 
 /// Checks the ranges that a process has started to serve.
@@ -101,6 +116,15 @@ pub(crate) fn decided_transactions(stores: Stores) -> anyhow::Result<BTreeSet<u6
         }
     }
     Ok(ids)
+}
+
+/// Whether any shard has an intent or a decision.
+pub(crate) fn has_transaction_records(shared: &Shared) -> bool {
+    shared.disks.borrow().values().any(|disk| {
+        let engine = Arc::clone(&disk.engine);
+        let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+        store.transaction_records(RingRange::FULL).next().is_some()
+    })
 }
 
 /// Checks the collections in some ranges of a shard.

@@ -52,6 +52,33 @@ pub(crate) enum Situation {
     /// An MGET across shards needed no transaction, or needed one after it had tried marks.
     MarkedRead,
     MarkedReadFellBack,
+    /// A read with marks needed a second round.
+    MarkedReadRepeated,
+    /// A unit on several shards was finished with this outcome.
+    UnitCommitted,
+    UnitAborted,
+    /// The requests of a unit became a transaction.
+    UnitFellBack,
+    /// A part had a script, or was the whole unit.
+    ScriptInPart,
+    LonePart,
+    /// A shard declined a part for this reason.
+    PartLate,
+    PartInConflict,
+    PartUnfit,
+    /// A shard voted in turn, or out of turn, as after a wait for locks.
+    PartVoted,
+    PartOvertaken,
+    UnitRetracted,
+    /// A router asked about an abandoned unit, or dropped its markers.
+    UnitQueried,
+    MarkerCollected,
+    /// A shard gave this answer to RETRACT or QUERY.
+    VoteMissing,
+    VotePinned,
+    MarkerFound,
+    /// While a shard was down, a key was written that units had used together with its keys.
+    ServedDuringOutage,
     /// A read asked for shared locks, having lost its soft ones.
     SharedRetry,
     /// A writer asked for a shared lock, or for the upgrade of one.
@@ -112,6 +139,10 @@ impl Coverage {
         *self.0.borrow_mut().entry(situation).or_default() += 1;
     }
 
+    pub(crate) fn count_of(&self, situation: Situation) -> u64 {
+        self.0.borrow().get(&situation).copied().unwrap_or(0)
+    }
+
     /// Counts the situations of balancing that a change of a shard's decisions shows.
     pub(crate) fn count_balancing(&self, before: &Decisions, after: &Decisions) {
         let Some(ring) = after.ring().filter(|ring| RingDocument::has_chosen_tokens(ring)) else {
@@ -138,7 +169,9 @@ impl Coverage {
 
     /// The count of every situation by name, including those that were never reached.
     pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
-        let count = |situation| self.0.borrow().get(situation).copied().unwrap_or(0);
-        Situation::value_variants().iter().map(|it| (format!("{it:?}"), count(it))).collect()
+        Situation::value_variants()
+            .iter()
+            .map(|it| (format!("{it:?}"), self.count_of(*it)))
+            .collect()
     }
 }

@@ -8,6 +8,8 @@ use judge::register::{self, Action, NIL, Operation, Value};
 use judge::serializable::{self, Order, Snapshot, Transaction};
 use ring::{HashTags, KeyHash, RangeSet};
 
+use crate::losses;
+use crate::plan::Loss;
 use crate::violation::Invariant;
 
 /// The history of operations on registers, deleted and expiring keys, counters, groups and logs.
@@ -22,6 +24,7 @@ pub(crate) struct History {
     expiring: BTreeSet<String>,
     long_lived: BTreeSet<String>,
     lost: RangeSet,
+    loss: Option<Loss>,
     counters: BTreeMap<String, Vec<append::Operation>>,
     pub(crate) groups: KeyGroups,
     pub(crate) transactions: Vec<Transaction>,
@@ -106,6 +109,12 @@ impl History {
         self.lost = self.lost.union(ranges);
     }
 
+    /// Leaves only the checks that hold although any key may lose acknowledged writes.
+    pub(crate) fn expect_loss(&mut self, loss: Loss) {
+        self.record_lost(&RangeSet::full());
+        self.loss = Some(loss);
+    }
+
     /// Whether the key was in a lost range.
     pub(crate) fn is_lost(&self, key: &str) -> bool {
         let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
@@ -165,12 +174,22 @@ impl History {
             register::check(operations)
                 .map_err(|detail| Invariant::NoStaleFunction.violated(detail))?;
         }
+        if let Some(loss) = self.loss {
+            return losses::check(&self.transactions, &self.snapshots, loss);
+        }
         if self.order == Order::Strict {
             serializable::check_prefix(&self.transactions, self.has_full_disk)
                 .map_err(|detail| Invariant::Prefix.violated(detail))?;
         }
         serializable::check(&self.transactions, &self.snapshots, self.order)
             .map_err(|detail| Invariant::StrictlySerializable.violated(detail))?;
+        // A full disk may have refused a write whose outcome is unknown.
+        if self.order == Order::Strict && !self.has_full_disk {
+            for snapshot in &self.snapshots {
+                serializable::check_snapshot_prefix(&self.transactions, snapshot)
+                    .map_err(|detail| Invariant::Prefix.violated(detail))?;
+            }
+        }
         self.groups
             .check(|key| self.is_lost(key))
             .map_err(|detail| Invariant::AtomicGroups.violated(detail))?;

@@ -117,11 +117,14 @@ impl World {
     pub(crate) fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
         // The plan has already drawn from the sequence of `seed`.
         let mut rng = Rng::new(!seed);
-        let schedule = if shared.workload == Workload::Transactions {
+        let mut schedule = if shared.workload.spans_shards() {
             Schedule::for_transactions(seed, &shared.plan, &mut rng)
         } else {
             Schedule::of(seed, &mut rng)
         };
+        if shared.workload == Workload::Pipelines {
+            schedule.add_unit_faults(&mut rng);
+        }
         shared.reads_without_lease.set(schedule.reads_without_lease.is_some());
         let mut infrastructure =
             Infrastructure::new(Rc::clone(&shared), seed, &schedule, &mut rng)?;
