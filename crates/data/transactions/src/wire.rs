@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use commands::{Change, Entry, Growth, Value};
 use resp::Command;
 use resp::redis::{EventClasses, OwnDatabases};
@@ -11,7 +11,7 @@ use ring::{ClusterVersion, DatabaseSet, Feature, Point, RingRange};
 use router_protocol::RequestContext;
 use store::{Kind, RecordHeader, RecordKey};
 
-use crate::codec::{self, Codec, Sink, Versioned, encoded_bytes, enum_codec, frame, struct_codec};
+use crate::codec::{self, Codec, Sink, encoded_bytes, enum_codec, frame, struct_codec};
 use crate::forwarding::{Action, Answer, Call, Executed, Form, Forwarded, Message, Run, Status};
 use crate::legacy;
 use crate::message::{
