@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod crashes;
+mod retention;
 mod sending;
 
 use std::collections::BTreeMap;
@@ -117,7 +118,10 @@ struct Group {
 impl Group {
     /// Starts the replica and runs it until it is the leader and has applied its log.
     fn start(dir: &Path) -> Self {
-        let disk = open(dir);
+        Self::start_on(open(dir))
+    }
+
+    fn start_on(disk: ReplicaStorage) -> Self {
         let (mut replica, committed) = Replica::start(disk.id(), disk, Duration::ZERO).unwrap();
         let members = replica.members_after(&committed);
         replica.log().apply(&committed, members).unwrap();
@@ -176,22 +180,6 @@ fn committed_entries_survive_restarts() {
         first_index = group.replica.log().first_index().unwrap();
     }
     assert!(first_index > 300, "the log should have been compacted: {first_index}");
-}
-
-#[test]
-fn a_small_store_shortens_its_log_once_it_is_quiet_and_no_follower_lags() {
-    let dir = tempfile::tempdir().unwrap();
-    create_group(dir.path());
-    let mut group = Group::start(dir.path());
-    for number in 0..1_500 {
-        group.commit(&put(1 + number % 150));
-    }
-    drop(group.replica.log().files().checkpoint().unwrap());
-    let [busy, lagging, quiet] = [(&[][..], 0), (&[2], 60), (&[], 60)].map(|(lagging, seconds)| {
-        group.replica.log().compact(lagging, Duration::from_secs(seconds)).unwrap();
-        group.replica.log().first_index().unwrap()
-    });
-    assert!(busy == lagging && busy < quiet, "{busy}, {lagging}, {quiet}");
 }
 
 #[test]

@@ -72,13 +72,21 @@ impl ReplicaStorage {
             true => self.engine.n_bytes() / QUIET_LOG_DIVISOR / self.config.memtable_bytes,
             false => RETAINED_WAL_FILES,
         };
-        let first_live =
-            first_unflushed.min(newest.saturating_sub(n_retained.clamp(1, RETAINED_WAL_FILES)));
+        // Overwritten data, such as messages, could otherwise keep a volume full for good.
+        let is_short = lagging.is_empty() && self.is_short_of_space()?;
+        let n_retained = if is_short { 0 } else { n_retained.clamp(1, RETAINED_WAL_FILES) };
+        let first_live = first_unflushed.min(newest.saturating_sub(n_retained));
         self.entries.compact_before(first_live);
         self.trim_flushed_log();
         self.engine.retain_wals_from(first_live);
         self.read_ahead.get_mut().expire(now);
         Ok(())
+    }
+
+    /// Whether the volume is full, or would be after one more memtable.
+    fn is_short_of_space(&self) -> Result<bool, StoreError> {
+        let needed_bytes = self.config.disk_reserve_bytes + self.engine.headroom_bytes();
+        Ok(self.engine.free_bytes()? < needed_bytes + self.config.memtable_bytes)
     }
 
     fn trim_flushed_log(&mut self) {
