@@ -56,6 +56,7 @@ pub(crate) use handlers::transact::Prefetch;
 pub(crate) use limits::ExecutorLimits;
 pub(crate) use locks::LockWaiter;
 pub(crate) use messaging::broker::Succession;
+pub(crate) use messaging::deliveries::MAX_ABSENCE;
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use quotas::{QuotaScan, QuotaStep};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
@@ -161,7 +162,7 @@ impl Executor {
         let locks = Locks::new(&memory.shared, writer.votes());
         Self {
             data: ShardData {
-                journal: Journal::new(&mut writer),
+                journal: Journal::new(&mut writer, &mut broker.deliveries),
                 writer,
                 clock,
                 provisional_ttls: ProvisionalTtls::default(),

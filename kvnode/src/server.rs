@@ -100,7 +100,9 @@ impl DataServer {
         let sealing =
             shell::task::spawn_local(async move { sealing.run_sealer(lone_writer).await });
         let timers = Rc::clone(&thread);
-        let timers = shell::task::spawn_local(async move { timers.run_timers().await });
+        let timers = shell::task::spawn_local(async move {
+            tokio::join!(timers.run_timers(), timers.cut_off_absent_feeds());
+        });
         let control_task =
             shell::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
@@ -124,6 +126,8 @@ async fn serve_control_requests(
     while let Some(request) = requests.recv().await {
         let mut executor = thread.executor.borrow_mut();
         let should_retry_held = executor.control(request);
+        // No reply waits for the events of expiry and eviction, unless it depends on their keys.
+        executor.deliveries().end_request();
         if executor.has_open_writes() {
             thread.seal_soon();
         }

@@ -159,7 +159,7 @@ fn a_subscriber_that_does_not_read_is_disconnected() -> anyhow::Result<()> {
 }
 
 /// Publishes on the owners of many points while `change` runs, and checks that every message
-/// arrives exactly once.
+/// arrives exactly once, and in order.
 async fn deliver_during(
     cluster: &LocalCluster,
     subscriber: &mut Client,
@@ -186,8 +186,6 @@ async fn deliver_during(
                 ensure!(!reply.starts_with('-'), "{reply}");
                 received.push(subscriber.read_reply().await?.text());
             }
-            expected.sort();
-            received.sort();
             ensure!(received == expected, "{received:?}");
         }
         Ok(())
@@ -230,6 +228,29 @@ fn subscribers_get_every_message_once_while_leaders_crash() -> anyhow::Result<()
         };
         deliver_during(&cluster, &mut subscriber, crashes).await?;
         subscriber.require("PING", "[pong ]").await?;
+        cluster.kill_all().await
+    })
+}
+
+#[test]
+fn a_router_that_hangs_loses_its_subscribers_instead_of_stopping_publishers() -> anyhow::Result<()>
+{
+    scenario(async {
+        let mut cluster = LocalCluster::start(replicated()).await?;
+        let mut publisher = cluster.client().await?;
+        for signal in [Signal::STOP, Signal::KILL] {
+            let router = Router::start(&cluster).await?;
+            let (mut subscriber, process) = (router.client().await?, router.process.id());
+            subscriber.require("SUBSCRIBE news", "[subscribe news 1]").await?;
+            send(process.unwrap_or_default(), signal)?;
+            ensure!(!publisher.words("PUBLISH news a").await?.starts_with('-'));
+            publisher.require("PUBLISH news b", "0").await?;
+            if signal == Signal::STOP {
+                send(process.unwrap_or_default(), Signal::CONT)?;
+                expect(&mut subscriber, "[message news a]").await?;
+            }
+            expect_closed(&mut subscriber).await?;
+        }
         cluster.kill_all().await
     })
 }

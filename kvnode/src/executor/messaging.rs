@@ -2,11 +2,14 @@
 //! written keys that their clients wait for or cache.
 
 pub(super) mod broker;
+pub(super) mod deliveries;
 pub(super) mod journal;
 mod relay;
 pub(super) mod settings;
 pub(super) mod trackers;
 pub(super) mod waiters;
+
+use std::time::Duration;
 
 use commands::{Session, count_available};
 use resp::Command;
@@ -23,6 +26,7 @@ use store::{BatchNo, ReadMode, RecordKey, Writer};
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
 use broker::{Broker, FeedEvents, Succession};
+use deliveries::Deliveries;
 
 const SHUTTING_DOWN: &str = "the shard is shutting down";
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
@@ -62,7 +66,8 @@ impl Executor {
         let reply =
             stage(spec.id, command, context, &mut self.data.broker, &self.range_table, limits);
         let mut batch = 0;
-        if self.data.broker.has_staged() && self.would_be_repeated(session) {
+        let has_receivers = matches!(reply, Ok(Reply::Integer(1..)));
+        if self.data.broker.has_staged() && has_receivers && self.would_be_repeated(session) {
             self.data.writer.note_effect();
             batch = self.data.writer.last_batch();
         }
@@ -74,7 +79,6 @@ impl Executor {
     /// committed first. That needs a check of its own while a full disk rules out a journal.
     fn would_be_repeated(&mut self, session: &Session) -> bool {
         self.is_replicated()
-            && self.data.broker.has_subscribers()
             && session.receipts.is_some_and(|id| self.data.writer.receipts().is_recording(id))
     }
 
@@ -111,8 +115,73 @@ impl Executor {
     }
 
     pub(crate) fn close_feed(&mut self, id: u64) {
-        self.data.broker.close(id);
+        let broker = &mut self.data.broker;
+        // A feed that has ended resumes at the next leader.
+        let may_resume = !broker.has_ended()
+            && broker.has_subscribers_on(id)
+            && self.data.journal.expect_resumption();
+        broker.deliveries.leave(id, may_resume, since_boot());
+        broker.close(id);
         self.data.trackers.track(id, Vec::new());
+    }
+
+    #[inline]
+    pub(crate) const fn deliveries(&mut self) -> &mut Deliveries {
+        &mut self.data.broker.deliveries
+    }
+
+    /// Makes the running request wait for what it has sent to all feeds that track keys.
+    pub(super) fn await_trackers(&mut self) {
+        self.data.trackers.feeds().for_each(|feed| self.data.broker.deliveries.add(feed));
+    }
+
+    /// Returns the number of a checkpoint, if one must follow the events that a feed has now.
+    pub(crate) fn take_checkpoint(&mut self, feed: u64) -> Option<u64> {
+        let number = self.deliveries().take_checkpoint(feed)?;
+        self.send_invalidations();
+        Some(number)
+    }
+
+    /// When [`Self::cut_off_absent_feeds`] is due, measured since system boot.
+    pub(crate) fn absence_deadline(&self) -> Option<Duration> {
+        self.data.broker.deliveries.deadline().into_iter().chain(self.data.journal.deadline()).min()
+    }
+
+    /// Has the feeds that are not connected report a gap when they return. That holds once the
+    /// returned batch is released, and [`Deliveries::forget_cut_off`] is due then.
+    pub(crate) fn cut_off_absent_feeds(&mut self) -> BatchNo {
+        let owns_ranges = self.may_own_ranges();
+        let (broker, journal) = (&mut self.data.broker, &mut self.data.journal);
+        broker.deliveries.cut_off_absent();
+        broker.drop_backlog();
+        journal.cut(&mut self.data.writer);
+        // The others need the new position before the next failover.
+        let position = journal.position(&mut self.data.writer);
+        for (feed, number) in broker.last_syncs() {
+            broker.sync(feed, number, owns_ranges, position);
+        }
+        self.store_awaited_feeds();
+        self.data.journal.batch()
+    }
+
+    fn store_awaited_feeds(&mut self) {
+        // The feeds that have ended are missing here, but the next leader needs them.
+        if self.data.journal.is_active() && !self.data.broker.has_ended() {
+            self.data.journal.store_feeds(&mut self.data.writer, self.data.broker.awaited_feeds());
+        }
+    }
+
+    fn sync_feed(&mut self, feed: u64, number: u64) {
+        if self.is_replicated() && self.data.broker.has_subscribers() {
+            self.data.journal.renew(&mut self.data.writer, !self.data.broker.has_ended());
+        }
+        self.store_awaited_feeds();
+        let position = self.data.journal.position(&mut self.data.writer);
+        let owns_ranges = self.may_own_ranges();
+        self.data.broker.sync(feed, number, owns_ranges, position);
+        // Routers sync every second, so this doubles as the timer.
+        self.data.broker.expire_backlog(since_boot());
+        self.data.waiters.expire(since_boot());
     }
 
     /// Sends a feed's last event, because the process is shutting down.
@@ -137,9 +206,6 @@ impl Executor {
     }
 
     pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
-        let owns_ranges = self.may_own_ranges();
-        let is_replicated = self.is_replicated();
-        let may_open_journal = !self.data.broker.has_ended();
         let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
         match request {
             Request::Count(topic, count) => broker.set_count(feed, &topic, count),
@@ -150,20 +216,8 @@ impl Executor {
                     broker.start(feed, predecessor);
                 }
             }
-            Request::Sync(number) => {
-                let (journal, writer) = (&mut self.data.journal, &mut self.data.writer);
-                if is_replicated && broker.has_subscribers() {
-                    journal.renew(writer, may_open_journal);
-                }
-                // The feeds without subscribers need not wait for a commit.
-                let position =
-                    writer.receipts().journal_position().filter(|_| broker.has_subscribed(feed));
-                let batch = if position.is_some() { journal.batch() } else { 0 };
-                broker.send(feed, batch, &Event::Synced { number, owns_ranges, position });
-                // Routers sync every second, so this doubles as the timer.
-                broker.expire_backlog(since_boot());
-                waiters.expire(since_boot());
-            }
+            Request::Sync(number) => self.sync_feed(feed, number),
+            Request::Acknowledge(number) => broker.acknowledge(feed, number),
             Request::Cancel(number) => waiters.remove(WaiterId { feed, number }),
             Request::Join(router) => {
                 let events = broker.relay.join(feed, router);

@@ -95,7 +95,8 @@ pub(super) struct ShardData {
 impl ShardData {
     /// Sends a message once `batch` is released, and with it the message's entry in the journal.
     pub(super) fn publish(&mut self, batch: BatchNo, message: &Message) {
-        let number = self.journal.append(&mut self.writer, message);
+        let number =
+            self.journal.append(&mut self.writer, message, || self.broker.is_wanted(message));
         self.broker.publish(batch.max(self.journal.batch()), message, number, since_boot);
     }
 
@@ -426,6 +427,7 @@ impl<'a> Transaction<'a> {
         } else if self.change != Change::Content && op.key().as_page().is_none() {
             staged.minor_changes.insert(op.key().clone(), self.change);
         }
+        self.data.broker.deliveries.on_read(op.key().point());
         staged.n_bytes += op.n_bytes();
         staged.writes.insert(op.key().clone(), (version, op));
     }
@@ -459,8 +461,11 @@ impl<'a> Transaction<'a> {
         if change == Change::Content {
             self.data.watched_streams.changed(key);
             let origin = || self.origins.map_or(self.context.origin(), |it| it.of(key.point()));
+            let deliveries = &mut self.data.broker.deliveries;
+            self.data.trackers.feeds_of(key).for_each(|feed| deliveries.add(feed));
             self.data.trackers.on_write(key, origin);
         }
+        self.data.broker.deliveries.on_write(key.point());
         self.data.has_written = true;
         if change != Change::Deliveries {
             self.data.waiters.on_write(key);

@@ -73,6 +73,8 @@ pub(super) struct Connection {
     /// Set while a reply waits for this batch to be fsynced. Until then, `released` watches the
     /// newest durable batch instead of the newest committed one.
     awaited_durable_batch: Option<BatchNo>,
+    /// The newest delivery whose replies may be sent.
+    delivered: watch::Receiver<u64>,
     view: watch::Receiver<PublishedView>,
     /// Marked as seen before each command; see [`DataThread::wait_for_retry`].
     retry_rx: watch::Receiver<()>,
@@ -109,6 +111,7 @@ impl Connection {
         Self {
             decoder: CommandDecoder::new(limits(&thread, &session)),
             released: thread.released.clone(),
+            delivered: thread.delivered.subscribe(),
             header: None,
             awaited_durable_batch: None,
             input: BytesMut::new(),
@@ -171,6 +174,7 @@ impl Connection {
             let (is_gated, is_held) = (self.output.is_gated(), self.held.is_some());
             let released = self.released();
             let has_ready = !self.output.ready(released).is_empty();
+            let awaits_delivery = self.output.awaits_delivery();
             let Allowance { may_read, missing_bytes, check_at } = match self.allowance(has_ready) {
                 Ok(allowance) => allowance,
                 Err(eviction) => return Ok(Some(eviction)),
@@ -184,9 +188,8 @@ impl Connection {
             let (stream, output) = (&mut self.stream, &mut self.output);
             tokio::select! {
                 biased;
-                changed = self.released.changed(), if is_gated => {
-                    changed.map_err(io::Error::other)?;
-                }
+                it = self.released.changed(), if is_gated => it.map_err(io::Error::other)?,
+                _ = self.delivered.changed(), if awaits_delivery => {}
                 n_read = write_or_read(stream, input, may_read, output, released),
                     if may_read || has_ready => {
                     match n_read {
@@ -324,8 +327,11 @@ impl Connection {
         self.session.arrived_by.set(None);
     }
 
-    /// The newest batch whose replies may be sent.
+    /// The newest batch whose replies may be sent. Also lets those pass whose deliveries are done.
     fn released(&mut self) -> BatchNo {
+        if self.output.awaits_delivery() {
+            self.output.complete_deliveries(*self.delivered.borrow_and_update());
+        }
         let released = *self.released.borrow_and_update();
         if self.awaited_durable_batch.take_if(|batch| *batch <= released).is_none() {
             return released;

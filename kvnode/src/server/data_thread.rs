@@ -15,11 +15,12 @@ use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use super::lone_writer::InlineFsyncPolicy;
+use super::output::Output;
 use super::readers::Readers;
 use super::recent_keys::RecentKeys;
 use super::wakeups::{Alarm, Mailboxes};
 use crate::config::Config;
-use crate::executor::{Executor, Hold, LockWaiter};
+use crate::executor::{Executor, Hold, LockWaiter, MAX_ABSENCE};
 use crate::memory::UNCOUNTED_BYTES;
 use crate::metrics::Metrics;
 
@@ -38,6 +39,8 @@ pub(super) struct DataThread {
     pub(super) drain: DrainToken,
     /// The newest batch whose replies may be sent.
     pub(super) released: watch::Receiver<BatchNo>,
+    /// The newest delivery whose replies may be sent.
+    pub(super) delivered: watch::Sender<u64>,
     /// Notified whenever held commands (those that could not run yet) should be retried.
     pub(super) retry_tx: watch::Sender<()>,
     pub(super) readers: Readers,
@@ -47,6 +50,7 @@ pub(super) struct DataThread {
     pub(super) storing_setting: Mutex<()>,
     lock_alarm: Alarm,
     commit_alarm: Alarm,
+    absence_alarm: Alarm,
     seal_requested: Notify,
     is_seal_scheduled: Cell<bool>,
     started: Instant,
@@ -69,11 +73,13 @@ impl DataThread {
             config,
             drain,
             released,
+            delivered: watch::Sender::new(0),
             retry_tx: watch::Sender::new(()),
             mailboxes: Mailboxes::default(),
             storing_setting: Mutex::new(()),
             lock_alarm: Alarm::default(),
             commit_alarm: Alarm::default(),
+            absence_alarm: Alarm::default(),
             seal_requested: Notify::new(),
             is_seal_scheduled: Cell::new(false),
             started: Instant::now(),
@@ -113,6 +119,47 @@ impl DataThread {
         }
         if let Some(deadline) = executor.next_lock_poll() {
             self.lock_alarm.ring_by(deadline);
+        }
+    }
+
+    /// Makes the reply that is queued next wait for the deliveries that its request depends on.
+    #[inline]
+    pub(super) fn end_request(&self, executor: &mut Executor, output: &mut Output) {
+        if let Some(number) = executor.deliveries().end_request() {
+            output.await_delivery(number);
+            executor.deliveries().limit_wait(since_boot() + MAX_ABSENCE);
+            self.check_deliveries(executor);
+            // Even a lazy write must be committed now, because its deliveries wait for that.
+            if executor.has_open_writes() {
+                self.seal_soon();
+            }
+        }
+    }
+
+    /// Wakes the replies whose deliveries are completed, and sets the timer for the others.
+    pub(super) fn check_deliveries(&self, executor: &mut Executor) {
+        let completed = executor.deliveries().completed();
+        self.delivered.send_if_modified(|known| std::mem::replace(known, completed) != completed);
+        if let Some(deadline) = executor.absence_deadline() {
+            self.absence_alarm.ring_by(deadline);
+        }
+    }
+
+    /// Gives up on the feeds that do not return in time, until it is dropped or the store closes.
+    pub(super) async fn cut_off_absent_feeds(&self) {
+        let mut released = self.released.clone();
+        loop {
+            self.check_deliveries(&mut self.executor.borrow_mut());
+            self.absence_alarm.wait().await;
+            if self.executor.borrow().absence_deadline().is_none_or(|at| at > since_boot()) {
+                continue;
+            }
+            let batch = self.executor.borrow_mut().cut_off_absent_feeds();
+            self.seal_soon();
+            if released.wait_for(|released| *released >= batch).await.is_err() {
+                return;
+            }
+            self.executor.borrow_mut().deliveries().forget_cut_off();
         }
     }
 

@@ -1,5 +1,6 @@
 //! Shell. Serves a feed: the connection on which a router's worker receives messages and wake-ups.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -7,8 +8,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
 use resp::{CommandDecoder, Decoded, Limits};
-use router_protocol::feed::Request;
+use router_protocol::feed::{Event, Request};
 use router_protocol::settings::legacy::Envelope;
+use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use store::BatchNo;
 use tokio::time::{Instant, sleep_until};
@@ -22,6 +24,9 @@ use super::socket::write_or_read;
 const MAX_FEED_BYTES: usize = 128 << 20;
 /// A feed is closed if its router, which syncs every second, is silent for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// A feed is closed if its router makes no progress towards a checkpoint for this long. That
+/// outlasts a router's wait for a slow client, but not the other routers' timeout for a reply.
+const MAX_ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_secs(3);
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 16 << 10;
 
@@ -33,6 +38,12 @@ struct Feed<'a> {
     output: Output,
     memory: ConnectionMemory,
     stalled: StallTimer,
+    /// The unacknowledged checkpoints, each with its end in the output.
+    checkpoints: VecDeque<(u64, u64)>,
+    /// Runs while the first of them waits for the router.
+    unacknowledged: StallTimer,
+    /// Whether the feed only sends what it has, and waits for the acknowledgement of that.
+    is_ending: bool,
 }
 
 /// Serves the feed until the router closes it or `drain` is signaled. `input` holds the bytes that
@@ -47,39 +58,57 @@ pub(super) async fn serve(
     let mut events = events.ok_or_else(|| io::Error::other("the feed is already open"))?;
     let (decoder, output) = (CommandDecoder::new(Limits::default()), Output::default());
     let memory = ConnectionMemory::new(&thread.config.memory);
-    let mut feed = Feed { thread, id, decoder, output, memory, stalled: StallTimer::default() };
-    let (mut released, mut is_ending) = (thread.released.clone(), false);
+    let mut feed = Feed {
+        thread,
+        id,
+        decoder,
+        output,
+        memory,
+        stalled: StallTimer::default(),
+        checkpoints: VecDeque::new(),
+        unacknowledged: StallTimer::default(),
+        is_ending: false,
+    };
+    let (mut released, mut has_ended) = (thread.released.clone(), false);
     let mut silence = pin!(sleep_until(Instant::now() + MAX_SILENCE));
     loop {
         feed.handle_requests(&mut input).await?;
+        // The checkpoint that follows the end is the last one.
+        let checkpoint = (!std::mem::replace(&mut has_ended, feed.is_ending))
+            .then(|| thread.executor.borrow_mut().take_checkpoint(id));
         while let Ok(event) = events.try_recv() {
             feed.push(&event)?;
         }
-        if is_ending && feed.output.is_empty() {
+        if let Some(number) = checkpoint.flatten() {
+            feed.push(&(0, Event::Checkpoint(number).encode()))?;
+            feed.checkpoints.push_back((number, feed.output.end()));
+        }
+        let wants_input = !has_ended || !feed.checkpoints.is_empty();
+        if !wants_input && feed.output.is_empty() {
             break;
         }
         let (batch, is_gated) = (*released.borrow_and_update(), feed.output.is_gated());
-        let check_at = feed.check_memory(batch)?;
+        let check_at = feed.check_memory(batch)?.or(feed.check_acknowledgements(batch)?);
         input.reserve(READ_BYTES);
         let output = &mut feed.output;
         tokio::select! {
             biased;
-            () = drain.signaled(), if !is_ending => {
-                is_ending = true;
+            () = drain.signaled(), if !has_ended => {
+                feed.is_ending = true;
                 // Otherwise the connection ends because it lacks TLS, and publishing goes on.
                 if thread.drain.is_draining() {
                     thread.executor.borrow_mut().end_feed(id);
                 }
             }
             changed = released.changed(), if is_gated => changed.map_err(io::Error::other)?,
-            n_read = write_or_read(&mut stream, &mut input, !is_ending, output, batch) => {
+            n_read = write_or_read(&mut stream, &mut input, wants_input, output, batch) => {
                 match n_read? {
                     Some(0) => return Ok(()),
                     Some(_) => silence.as_mut().reset(Instant::now() + MAX_SILENCE),
                     None => {}
                 }
             }
-            Some(event) = events.recv(), if !is_ending => feed.push(&event)?,
+            Some(event) = events.recv(), if !has_ended => feed.push(&event)?,
             () = feed.memory.wait(check_at), if check_at.is_some() => {}
             () = &mut silence => return Err(io::ErrorKind::TimedOut.into()),
         }
@@ -97,6 +126,13 @@ impl Feed<'_> {
                 Decoded::Rejected(_) => None,
             };
             let request = request.ok_or_else(|| io::Error::other("malformed request on a feed"))?;
+            if let Request::Acknowledge(number) = request {
+                while self.checkpoints.pop_front_if(|(it, _)| *it <= number).is_some() {
+                    self.unacknowledged.stop();
+                }
+            } else if self.is_ending {
+                continue;
+            }
             // Feeds take turns, so that one cannot overwrite the settings that another has sent.
             let _turn = match &request {
                 Request::Settings(sent) => {
@@ -112,6 +148,7 @@ impl Feed<'_> {
             if executor.has_open_writes() && !had_open_writes {
                 self.thread.seal_soon();
             }
+            self.thread.check_deliveries(&mut executor);
         }
         Ok(())
     }
@@ -143,6 +180,27 @@ impl Feed<'_> {
         Ok(Some(now + StallTimer::INTERVAL))
     }
 
+    /// Fails if the router has kept replies waiting for too long. Returns when to check again.
+    fn check_acknowledgements(&mut self, released: BatchNo) -> io::Result<Option<Instant>> {
+        let n_written = self.output.n_written();
+        let awaits_commit = self.output.ready(released).is_empty();
+        let first = self.checkpoints.front().filter(|(_, end)| *end <= n_written || !awaits_commit);
+        let Some((_, end)) = first else {
+            self.unacknowledged.stop();
+            return Ok(None);
+        };
+        let now = Instant::now();
+        let stalled = self.unacknowledged.update(now, n_written.min(*end), MIN_PROGRESS_BYTES);
+        if stalled < MAX_ACKNOWLEDGEMENT_WAIT {
+            return Ok(Some(now + StallTimer::INTERVAL));
+        }
+        // The replies have waited long enough, and do not also wait for the router to reconnect.
+        let mut executor = self.thread.executor.borrow_mut();
+        executor.close_feed(self.id);
+        executor.deliveries().limit_wait(since_boot());
+        Err(self.disconnect())
+    }
+
     fn disconnect(&self) -> io::Error {
         tracing::warn!("disconnecting a router that reads published messages too slowly");
         self.thread.metrics.disconnected.inc();
@@ -161,6 +219,8 @@ impl Feed<'_> {
 
 impl Drop for Feed<'_> {
     fn drop(&mut self) {
-        self.thread.executor.borrow_mut().close_feed(self.id);
+        let mut executor = self.thread.executor.borrow_mut();
+        executor.close_feed(self.id);
+        self.thread.check_deliveries(&mut executor);
     }
 }

@@ -1,5 +1,5 @@
 //! Pure. A connection's output buffer. Replies are sent in order, and only after the batch that
-//! they depend on is released (committed).
+//! they depend on is released (committed), and the deliveries that they wait for are completed.
 
 use std::collections::VecDeque;
 
@@ -25,6 +25,8 @@ pub(super) struct Output {
     n_written: u64,
     /// Bytes from a gate's `start` onwards wait for its `batch`. Sorted by both fields.
     gates: VecDeque<Gate>,
+    /// Pairs of a start, as in `gates`, and the delivery that the bytes from there on wait for.
+    awaited: VecDeque<(u64, u64)>,
     /// How many of the first bytes the stream has accepted but not yet flushed. They count as
     /// unsent, so that the connection keeps flushing and does not close before they are out.
     pub(super) n_unflushed: usize,
@@ -75,9 +77,30 @@ impl Output {
     fn gate(&mut self, batch: BatchNo, released: BatchNo) {
         let newest = self.gates.back().map_or(released, |gate| gate.batch);
         if batch > newest {
-            let start = self.n_written + self.len() as u64;
-            self.gates.push_back(Gate { start, batch });
+            self.gates.push_back(Gate { start: self.end(), batch });
         }
+    }
+
+    /// Makes all later bytes wait for the delivery with this number.
+    pub(super) fn await_delivery(&mut self, number: u64) {
+        if self.awaited.back().is_none_or(|(_, newest)| *newest < number) {
+            self.awaited.push_back((self.end(), number));
+        }
+    }
+
+    /// Lets the bytes pass that wait for deliveries up to this number.
+    pub(super) fn complete_deliveries(&mut self, completed: u64) {
+        while self.awaited.pop_front_if(|(_, number)| *number <= completed).is_some() {}
+    }
+
+    /// Whether some bytes are waiting for a delivery.
+    pub(super) fn awaits_delivery(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// The value of [`Self::n_written`] once all present bytes have been sent.
+    pub(super) fn end(&self) -> u64 {
+        self.n_written + self.len() as u64
     }
 
     /// Turns the tail into a chunk. A buffer grows by doubling, so it may have to be trimmed.
@@ -101,6 +124,7 @@ impl Output {
             self.gates.pop_front();
         }
         let end = self.gates.front().map_or(u64::MAX, |gate| gate.start - self.n_written);
+        let end = self.awaited.front().map_or(end, |(start, _)| end.min(start - self.n_written));
         let next = self.chunks.front().map_or(&self.tail[..], |chunk| &chunk[self.offset..]);
         &next[..usize::try_from(end).unwrap_or(usize::MAX).min(next.len())]
     }

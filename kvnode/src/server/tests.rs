@@ -1,5 +1,6 @@
 mod access;
 mod cold_reads;
+mod deliveries;
 mod encryption;
 mod memory;
 mod output;

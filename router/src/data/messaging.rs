@@ -310,7 +310,7 @@ impl Messaging {
         feed.send(&Request::Sync(self.last_sync.get()).encode());
     }
 
-    fn on_event(&self, feed: &Feed, event: Event) {
+    fn on_event(&self, feed: &Rc<Feed>, event: Event) {
         match event {
             Event::Message(message, number) => {
                 feed.coverage.borrow_mut().on_message(number);
@@ -331,6 +331,7 @@ impl Messaging {
                 self.caches.invalidate(origin, database, &keys);
             }
             Event::Flushed => self.caches.flush_all(),
+            Event::Checkpoint(number) => feed.acknowledge(number, self.caches.redirections()),
             Event::Synced { number, owns_ranges, position } => {
                 feed.coverage.borrow_mut().on_synced(number, owns_ranges, position);
                 self.settle();

@@ -98,3 +98,19 @@ fn a_subscriber_gets_the_messages_of_a_pipeline_in_order_and_after_its_earlier_w
     }
     publisher.expect(["OK", "1"].repeat(N_MESSAGES));
 }
+
+#[test]
+fn a_subscriber_has_a_message_by_the_time_that_its_publisher_has_the_reply() {
+    let world = World::start(3);
+    world.bypass_proxies();
+    let [mut subscriber, mut publisher] = [(); 2].map(|()| world.client());
+    let [first, second, third] = three_keys();
+    let script = "EVAL redis.call('SET',KEYS[1],1)return(redis.call('PUBLISH','c','x'))";
+    let lines = [format!("{script} 1 {second}"), format!("{script} 2 {third} {first}")];
+    for line in lines.iter().map(String::as_str).chain(["PUBLISH c x"]).cycle().take(300) {
+        subscriber.call("SUBSCRIBE c");
+        assert_eq!(publisher.call(line), "1");
+        subscriber.send_all(["UNSUBSCRIBE c"]);
+        subscriber.expect(["[message c x]", "[unsubscribe c 0]"]);
+    }
+}

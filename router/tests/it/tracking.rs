@@ -90,3 +90,23 @@ fn a_redirected_flush_is_repeated_after_the_replies_that_it_has_overtaken() {
     reader.expect(["1", "[list element]"]);
     assert_eq!(listener.value(), flush());
 }
+
+#[test]
+fn a_client_has_an_invalidation_by_the_time_that_the_writer_has_the_reply() {
+    let world = World::start(2);
+    let [mut reader, mut listener] = redirected_clients(&world);
+    let mut writer = world.client();
+    let invalidation = |keys| Value::Push(vec![Value::Bulk(Some("invalidate".into())), keys]);
+    for _ in 0..300 {
+        reader.call("GET key");
+        writer.call("INCR key");
+        listener.send_all(["PING"]);
+        let keys = Value::Array(Some(vec![Value::Bulk(Some("key".into()))]));
+        assert_eq!(listener.value(), invalidation(keys));
+        listener.expect(["PONG"]);
+    }
+    reader.call("GET key");
+    writer.call("FLUSHDB");
+    listener.send_all(["PING"]);
+    assert_eq!(listener.value(), flush());
+}

@@ -1,5 +1,6 @@
 //! Pure. Maps each planted bug to the tests and invariants that must catch it.
 
+mod messages;
 mod units;
 
 use std::fmt;
@@ -54,7 +55,7 @@ impl fmt::Display for Check {
 
 /// Returns the checks that must all catch the bug.
 pub(crate) fn required_checks(bug: Bug) -> &'static [Check] {
-    let mut rows = CHECKS.iter().chain(units::CHECKS);
+    let mut rows = CHECKS.iter().chain(messages::CHECKS).chain(units::CHECKS);
     rows.find(|(bugs, _)| bugs.contains(&bug)).map_or(&[], |(_, checks)| checks)
 }
 

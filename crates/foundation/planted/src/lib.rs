@@ -282,6 +282,16 @@ bugs! {
     ReceiptInLaterBatch = "receipt-in-later-batch",
     /// A replicated shard sends a message before it is committed to the journal.
     MessageBeforeJournal = "message-before-journal",
+    /// A reply does not wait until routers have acknowledged its messages and invalidations.
+    ReplyBeforeDelivery = "reply-before-delivery",
+    /// A request sees a write whose messages and invalidations are still on their way.
+    ReadPassesDelivery = "read-passes-delivery",
+    /// A new leader replies before the subscribed routers have got its predecessor's messages.
+    NewLeaderForgetsFeeds = "new-leader-forgets-feeds",
+    /// The journal omits the messages without a subscriber, although a router may yet resume.
+    JournalIgnoresAbsentFeeds = "journal-ignores-absent-feeds",
+    /// A router can resume from the journal after the shard has stopped waiting for it.
+    LateFeedResumes = "late-feed-resumes",
     /// A shard returns receipts before their writes are committed.
     SettleBeforeCommit = "settle-before-commit",
     /// A client's new commands are sent while its lost ones are being settled.

@@ -443,6 +443,7 @@ impl Ledger {
         let mut sessions = Vec::from_iter(&self.sessions);
         sessions.sort_by_key(|(_, session)| session.state.rank());
         let mut list = BytesMut::from(&[FORMAT][..]);
+        self.encode_journal_feeds(&mut list);
         for (id, session) in sessions {
             put_entry(&mut list, id.0, |out| out.put_u64(session.complete_from));
         }

@@ -88,6 +88,10 @@ pub enum Request {
     Settings(Envelope),
     /// From now on, the worker wants to hear of all writes to keys with one of these prefixes.
     Track(Vec<Bytes>),
+    /// The worker's clients have all events before the [`Event::Checkpoint`] with this number. One
+    /// that precedes the start asks for checkpoints, if the shard
+    /// [sends any](crate::Welcome::sends_checkpoints).
+    Acknowledge(u64),
 }
 
 impl Request {
@@ -111,6 +115,7 @@ impl Request {
             Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
             Self::Settings(envelope) => envelope.to_requests(),
             Self::Track(prefixes) => frame("TRACK", &[], &Vec::from_iter(prefixes)),
+            Self::Acknowledge(number) => frame("ACK", &[*number], &[]),
         }
     }
 
@@ -132,6 +137,7 @@ impl Request {
             (b"START", 2) => Self::Start(Some(Predecessor::from_number(number(1)?))),
             (b"RESUME", 2 | 3) => Self::Resume(number(1)?, number(2).map(Predecessor::from_number)),
             (b"SYNC", 2) => Self::Sync(number(1)?),
+            (b"ACK", 2) => Self::Acknowledge(number(1)?),
             (b"CANCEL", 2) => Self::Cancel(number(1)?),
             (b"JOIN", 2) => Self::Join(number(1)?),
             (b"LISTEN", 2) => Self::Listen(number(1)?),
@@ -190,6 +196,8 @@ pub enum Event {
     },
     /// A database has been flushed. Only a worker that tracks keys hears of it.
     Flushed,
+    /// Replies wait until the worker [acknowledges](Request::Acknowledge) this number (ADR 83).
+    Checkpoint(u64),
 }
 
 impl Event {
@@ -214,6 +222,7 @@ impl Event {
                 frame("WRITTEN", &[*origin, u64::from(*database)], &Vec::from_iter(keys))
             }
             Self::Flushed => frame("FLUSHED", &[], &[]),
+            Self::Checkpoint(number) => frame("CHECKPOINT", &[*number], &[]),
         }
     }
 
@@ -249,6 +258,7 @@ impl Event {
                 keys: keys_from(3)?,
             },
             b"FLUSHED" => Self::Flushed,
+            b"CHECKPOINT" => Self::Checkpoint(number(1)?),
             _ => return None,
         })
     }

@@ -90,20 +90,23 @@ pub struct Welcome {
     /// Whether a message reaches subscribers only after its commit, so that a PUBLISH without a
     /// receipt can be repeated (ADR 63).
     pub commits_messages: bool,
+    /// Whether the shard knows [acknowledgements](crate::feed::Request::Acknowledge) on feeds.
+    pub sends_checkpoints: bool,
 }
 
 impl Welcome {
-    /// Builds the reply: the version of the connection and the other two fields, as integers.
+    /// Builds the reply: the version of the connection and the other fields, as integers.
     pub fn reply(self) -> Reply {
         let version = version(self.numbers_replies);
-        let fields = [version, self.replies_after_fsync.into(), self.commits_messages.into()];
-        Reply::Array(fields.map(|field| Reply::Integer(field.into())).into())
+        let flags = [self.replies_after_fsync, self.commits_messages, self.sends_checkpoints];
+        let fields = std::iter::once(i64::from(version)).chain(flags.map(i64::from));
+        Reply::Array(fields.map(Reply::Integer).collect())
     }
 
     /// Parses the reply. Returns `None` if the handshake has failed.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let fields = Value::parse(&Bytes::copy_from_slice(reply)).ok()?;
-        let [Value::Integer(version), Value::Integer(fsync), Value::Integer(commits), ..] =
+        let [Value::Integer(version), Value::Integer(fsync), Value::Integer(commits), later @ ..] =
             fields.as_slice()?
         else {
             return None;
@@ -112,6 +115,7 @@ impl Welcome {
             numbers_replies: *version >= NUMBERED_VERSION.into(),
             replies_after_fsync: *fsync == 1,
             commits_messages: *commits == 1,
+            sends_checkpoints: later.first() == Some(&Value::Integer(1)),
         })
     }
 }

@@ -52,11 +52,17 @@ fn handshakes_round_trip() {
         assert_eq!(Hello::parse(&Command::new(&args)).is_some(), is_accepted, "{rest}");
     }
     for (numbers_replies, version) in [(false, 5), (true, 6)] {
-        let welcome =
-            Welcome { numbers_replies, replies_after_fsync: false, commits_messages: true };
-        assert_eq!(sent(&welcome.reply()), format!("*3\r\n:{version}\r\n:0\r\n:1\r\n"));
+        let welcome = Welcome {
+            numbers_replies,
+            replies_after_fsync: false,
+            commits_messages: true,
+            sends_checkpoints: true,
+        };
+        assert_eq!(sent(&welcome.reply()), format!("*4\r\n:{version}\r\n:0\r\n:1\r\n:1\r\n"));
         assert_eq!(Welcome::parse(&sent(&welcome.reply())), Some(welcome));
     }
+    let previous_release = Welcome::parse(b"*3\r\n:5\r\n:0\r\n:1\r\n");
+    assert_eq!(previous_release, Some(Welcome { commits_messages: true, ..Welcome::default() }));
     assert_eq!(Welcome::parse(b"-WRONGNODE this is kv-1\r\n"), None);
 }
 

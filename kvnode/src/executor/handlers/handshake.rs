@@ -54,6 +54,7 @@ impl Executor {
             numbers_replies: hello.numbers_replies,
             replies_after_fsync: self.data.writer.store().durability() == Durability::Always,
             commits_messages: self.is_replicated(),
+            sends_checkpoints: true,
         };
         Ok(welcome.reply())
     }

@@ -55,6 +55,7 @@ impl Executor {
             // Hiding the other reserved databases would break renames and collections.
             if database <= SCRIPT_DATABASE {
                 let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
+                self.await_trackers();
                 return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
             }
             check_captures(&self.captures, |ranges| {

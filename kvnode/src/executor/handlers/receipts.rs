@@ -90,6 +90,8 @@ impl Executor {
         let settle = Settle::parse(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
         self.check_admission(session)?;
         let reply = Reply::Bulk(self.data.writer.receipts().settle(settle));
+        // Some of the replies may have been waiting for subscribers.
+        self.deliveries().await_all();
         if planted::is(Bug::SettleBeforeCommit) {
             return Ok(CommandOutcome::Reply(reply, 0));
         }

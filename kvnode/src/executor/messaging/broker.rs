@@ -18,6 +18,7 @@ use router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
 
+use super::deliveries::Deliveries;
 use super::relay::Relay;
 
 /// The backlog is dropped once it is larger than this.
@@ -61,6 +62,9 @@ struct Feed {
     events: mpsc::UnboundedSender<(BatchNo, Bytes)>,
     is_started: bool,
     has_subscribed: bool,
+    acknowledges: bool,
+    /// The number in its latest sync.
+    last_sync: u64,
 }
 
 /// Every message that the process has published.
@@ -77,6 +81,7 @@ struct Backlog {
 pub(crate) struct Broker {
     pub(crate) succession: Succession,
     pub(super) relay: Relay,
+    pub(crate) deliveries: Deliveries,
     /// The keyspace events that commands emit, which are those that any database publishes.
     pub(crate) notified_classes: EventClasses,
     /// The keyspace events that each database publishes.
@@ -97,6 +102,7 @@ impl Default for Broker {
         Self {
             succession: Succession::default(),
             relay: Relay::default(),
+            deliveries: Deliveries::default(),
             notified_classes: EventClasses::default(),
             classes_by_database: Default::default(),
             feeds: BTreeMap::new(),
@@ -120,7 +126,16 @@ impl Broker {
             return None;
         }
         let (events, receiver) = mpsc::unbounded_channel();
-        self.feeds.insert(id, Feed { events, is_started: false, has_subscribed: false });
+        self.feeds.insert(
+            id,
+            Feed {
+                events,
+                is_started: false,
+                has_subscribed: false,
+                acknowledges: false,
+                last_sync: 0,
+            },
+        );
         Some(receiver)
     }
 
@@ -140,12 +155,30 @@ impl Broker {
         self.index.set(topic, id, (count > 0).then_some(count));
     }
 
+    /// Handles an acknowledgement. The first one shows that the router sends them.
+    pub(super) fn acknowledge(&mut self, id: u64, number: u64) {
+        self.feeds.entry(id).and_modify(|feed| feed.acknowledges = true);
+        self.deliveries.acknowledge(id, number);
+    }
+
+    /// Returns whether the feed acknowledges its deliveries.
+    fn mark_started(&mut self, id: u64) -> bool {
+        let Some(feed) = self.feeds.get_mut(&id) else { return false };
+        feed.is_started = true;
+        if feed.acknowledges {
+            self.deliveries.join(id);
+        }
+        feed.acknowledges
+    }
+
     /// Starts a feed's messages, and replays the backlog if that leaves no gap after `predecessor`.
     pub(crate) fn start(&mut self, id: u64, predecessor: Option<Predecessor>) {
-        self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
+        // A new shard knows no feeds to wait for, so its messages may have been overtaken by now.
+        let is_late = self.mark_started(id) && predecessor == Some(Predecessor::Empty);
         let follows = predecessor.is_some_and(|it| self.succession.follows(it));
         let backlog = self.backlog.as_ref().filter(|it| follows && !it.former_feeds.contains(&id));
         let missed = backlog.and_then(|backlog| self.wanted_by(id, &backlog.messages));
+        let missed = missed.filter(|missed| missed.is_empty() || !is_late);
         self.send(id, 0, &Event::Started { is_continuous: missed.is_some() });
         for (batch, message) in missed.into_iter().flatten() {
             self.send(id, *batch, &Event::Message(message.clone(), None));
@@ -156,7 +189,7 @@ impl Broker {
     /// false, and does nothing, if matching them takes too long.
     pub(crate) fn resume(&mut self, id: u64, batch: BatchNo, messages: &[(u64, Message)]) -> bool {
         let Some(missed) = self.wanted_by(id, messages) else { return false };
-        self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
+        self.mark_started(id);
         self.send(id, 0, &Event::Started { is_continuous: true });
         for (number, message) in missed {
             self.send(id, batch, &Event::Message(message.clone(), Some(*number)));
@@ -291,9 +324,42 @@ impl Broker {
         !self.index.is_empty()
     }
 
-    /// Whether a feed has had a subscriber.
-    pub(crate) fn has_subscribed(&self, id: u64) -> bool {
-        self.feeds.get(&id).is_some_and(|feed| feed.has_subscribed)
+    /// Whether this feed has a subscriber.
+    pub(super) fn has_subscribers_on(&self, id: u64) -> bool {
+        self.index.all().any(|(_, feeds)| feeds.contains_key(&id))
+    }
+
+    /// Whether a message may have a subscriber.
+    pub(crate) fn is_wanted(&self, message: &Message) -> bool {
+        self.index.matching_within(message, MatchBudget::default()).next().is_some()
+    }
+
+    /// The feeds that a new leader would have to wait for, in ascending order.
+    pub(super) fn awaited_feeds(&self) -> Vec<u64> {
+        let open = self.feeds.iter().filter(|(_, feed)| feed.acknowledges && feed.has_subscribed);
+        let all: BTreeSet<u64> = open.map(|(id, _)| *id).chain(self.deliveries.absent()).collect();
+        all.into_iter().collect()
+    }
+
+    /// Answers a sync. `journal` is the position, and the batch from which on it is valid.
+    pub(super) fn sync(
+        &mut self,
+        id: u64,
+        number: u64,
+        owns_ranges: bool,
+        journal: Option<(u64, BatchNo)>,
+    ) {
+        let Some(feed) = self.feeds.get_mut(&id) else { return };
+        feed.last_sync = number;
+        // The feeds without subscribers need not wait for a commit.
+        let (position, batch) = journal.filter(|_| feed.has_subscribed).unzip();
+        self.send(id, batch.unwrap_or(0), &Event::Synced { number, owns_ranges, position });
+    }
+
+    /// The feeds that have had a subscriber, each with the number in its latest sync.
+    pub(super) fn last_syncs(&self) -> Vec<(u64, u64)> {
+        let subscribed = self.feeds.iter().filter(|(_, feed)| feed.has_subscribed);
+        subscribed.map(|(id, feed)| (*id, feed.last_sync)).collect()
     }
 
     /// Sends a message once `batch` is released. `number` is its place in the journal.
@@ -314,8 +380,12 @@ impl Broker {
         let feeds: BTreeSet<u64> = matches.iter().flat_map(|it| it.1.keys().copied()).collect();
         if !feeds.is_empty() {
             let frame = Event::Message(message.clone(), number).encode();
-            feeds.into_iter().for_each(|id| self.send_frame(id, batch, frame.clone()));
+            for id in feeds {
+                self.send_frame(id, batch, frame.clone());
+                self.deliveries.add(id);
+            }
         }
+        self.deliveries.add_for_absent();
         if let Some(backlog) = &mut self.backlog {
             backlog.push(batch, message, now());
             self.expire_backlog(now());

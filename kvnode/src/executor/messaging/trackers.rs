@@ -34,6 +34,16 @@ impl Trackers {
         self.prefixes.keys().copied()
     }
 
+    /// The feeds that hear of a write to this key.
+    #[inline]
+    pub(crate) fn feeds_of(&self, key: &RecordKey) -> impl Iterator<Item = u64> {
+        let tracking = self
+            .prefixes
+            .iter()
+            .filter(|(_, prefixes)| client_database(key).is_some() && is_tracked(key, prefixes));
+        tracking.map(|(feed, _)| *feed)
+    }
+
     /// Notes a write by the client with the ID `origin`, which is 0 if it is unknown.
     #[inline]
     pub(crate) fn on_write(&mut self, key: &RecordKey, origin: impl FnOnce() -> u64) {
@@ -54,9 +64,8 @@ impl Trackers {
         let written = std::mem::take(&mut self.written);
         let mut events = Vec::new();
         for (feed, prefixes) in &self.prefixes {
-            let is_tracked = |key: &RecordKey| prefixes.iter().any(|it| key.key().starts_with(it));
             let mut n_bytes = MAX_EVENT_BYTES;
-            for (writer, number, key) in written.iter().filter(|(_, _, key)| is_tracked(key)) {
+            for (writer, number, key) in written.iter().filter(|it| is_tracked(&it.2, prefixes)) {
                 let key = key.as_bytes().slice_ref(key.key());
                 let key_bytes = key.len() + KEY_OVERHEAD_BYTES;
                 match events.last_mut() {
@@ -77,6 +86,10 @@ impl Trackers {
         }
         events
     }
+}
+
+fn is_tracked(key: &RecordKey, prefixes: &[Bytes]) -> bool {
+    prefixes.iter().any(|prefix| key.key().starts_with(prefix))
 }
 
 #[cfg(test)]

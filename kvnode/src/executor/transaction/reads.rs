@@ -202,6 +202,7 @@ impl Transaction<'_> {
         read: impl FnOnce(&mut Writer, &RecordKey, ReadMode) -> Result<(T, BatchNo), StoreError>,
     ) -> Result<T, StoreError> {
         self.n_lookups += 1;
+        self.data.broker.deliveries.on_read(key.point());
         let is_repeatable =
             self.n_lookups <= MAX_REPEATED_LOOKUPS && self.n_loaded_bytes <= MAX_REPEATED_BYTES;
         let mode = match (self.on_cold, is_repeatable) {

@@ -90,6 +90,8 @@ impl Transaction<'_> {
         copies: &mut Copies,
     ) -> Result<Fetched, CommandError> {
         self.charge_lookup(None)?;
+        // Even if the key is not read, another shard will publish its next event.
+        self.data.broker.deliveries.on_read(key.point());
         Ok(match self.try_fetch(key, extent, copies) {
             Ok(fetched) => fetched,
             Err(StoreError::WouldBlock) => Fetched::Unread,

@@ -70,6 +70,7 @@ impl Connection {
         let held_number = std::mem::replace(&mut self.session.request_number, number);
         let held_header = std::mem::replace(&mut self.session.header, header);
         let finished = executor.overtake(&mut self.session, command);
+        self.thread.end_request(&mut executor, &mut self.output);
         self.session.request_number = held_number;
         self.session.header = held_header;
         if executor.has_open_writes() {

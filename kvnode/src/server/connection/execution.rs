@@ -145,6 +145,7 @@ impl Connection {
         let mut executor = thread.executor.borrow_mut();
         let outcome =
             executor.execute(&mut self.session, command, prefetch, || thread.server_info());
+        thread.end_request(&mut executor, &mut self.output);
         if let CommandOutcome::ReplyLazily(_, batch) = outcome {
             if batch > 0 || executor.has_open_writes() {
                 thread.commit_lazily();

@@ -4,9 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use resp::Protocol;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::interests::{ENTRY_BYTES, Interests};
 use crate::commands::tracking::{Mode, invalidation, redirect_broken};
@@ -17,6 +20,9 @@ use crate::peers::message::{ClientMessage, Receipt};
 
 /// The tracked keys and prefixes of all workers take at most the memory budget divided by this.
 const BUDGET_DIVISOR: usize = 8;
+/// How long a writer waits for a redirected invalidation. Its target's router may be down, which
+/// must not cost this worker its feeds.
+const MAX_REDIRECTION_WAIT: Duration = Duration::from_millis(500);
 
 /// One tracking client.
 struct Cache {
@@ -53,12 +59,22 @@ pub(crate) struct Caches {
     caches: RefCell<BTreeMap<u64, Rc<Cache>>>,
     interests: RefCell<Interests>,
     account: RefCell<Account>,
+    /// The numbers of the redirected invalidations that have no receipt yet.
+    redirections: watch::Sender<BTreeSet<u64>>,
+    last_redirection: Cell<u64>,
 }
 
 impl Caches {
     pub(super) fn new(thread: Rc<Thread>) -> Self {
         let account = RefCell::new(thread.router.budget.account());
-        Self { thread, caches: RefCell::default(), interests: RefCell::default(), account }
+        Self {
+            thread,
+            caches: RefCell::default(),
+            interests: RefCell::default(),
+            account,
+            redirections: watch::Sender::default(),
+            last_redirection: Cell::default(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -196,13 +212,28 @@ impl Caches {
         let keys = keys.map(|keys| keys.iter().map(|key| key.to_vec()).collect());
         let receipt = self.thread.deliver(redirect, ClientMessage::Invalidate(keys));
         let cache = Rc::clone(cache);
+        self.last_redirection.update(|number| number + 1);
+        let (redirections, number) = (self.redirections.clone(), self.last_redirection.get());
+        redirections.send_if_modified(|pending| pending.insert(number));
         tokio::task::spawn_local(async move {
-            match receipt.await {
+            let receipt = receipt.await;
+            redirections.send_if_modified(|pending| pending.remove(&number));
+            match receipt {
                 Receipt::Delivered => {}
                 Receipt::NoSuchClient => report_broken(&cache.client, redirect),
                 Receipt::Unknown => cache.must_flush.set(true),
             }
         });
+    }
+
+    /// Waits until the redirected invalidations so far have arrived. Returns `None` if they have.
+    pub(super) fn redirections(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let last = *self.redirections.borrow().last()?;
+        let mut pending = self.redirections.subscribe();
+        Some(async move {
+            let arrived = pending.wait_for(|it| it.first().is_none_or(|first| *first > last));
+            let _ = timeout(MAX_REDIRECTION_WAIT, arrived).await;
+        })
     }
 
     fn cache(&self, id: u64) -> Option<Rc<Cache>> {

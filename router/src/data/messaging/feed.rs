@@ -41,6 +41,7 @@ pub(super) struct Feed {
     output: RefCell<Option<Output>>,
     /// The shard as of the latest connection.
     connected_to: RefCell<Option<ShardInfo>>,
+    n_connections: Cell<u64>,
     waker: Cell<Option<Waker>>,
 }
 
@@ -53,6 +54,7 @@ impl Feed {
             last_sync: Cell::default(),
             output: RefCell::default(),
             connected_to: RefCell::default(),
+            n_connections: Cell::default(),
             waker: Cell::default(),
         }
     }
@@ -87,6 +89,24 @@ impl Feed {
         }
     }
 
+    /// Acknowledges a checkpoint, once the invalidations that are `under_way` have arrived.
+    pub(super) fn acknowledge(
+        self: &Rc<Self>,
+        number: u64,
+        under_way: Option<impl Future<Output = ()> + 'static>,
+    ) {
+        let frame = Request::Acknowledge(number).encode();
+        let Some(under_way) = under_way else { return self.send(&frame) };
+        let (feed, connection) = (Rc::clone(self), self.n_connections.get());
+        tokio::task::spawn_local(async move {
+            under_way.await;
+            // The number may mean something else on another connection.
+            if feed.n_connections.get() == connection {
+                feed.send(&frame);
+            }
+        });
+    }
+
     /// Connects and reconnects until the task is aborted.
     pub(super) async fn run(self: Rc<Self>, messaging: Rc<Messaging>) {
         let mut moves = self.shard.subscribe();
@@ -107,7 +127,11 @@ impl Feed {
             };
             self.connected_to.replace(Some(shard.clone()));
             self.output.replace(Some(Output::default()));
+            self.n_connections.update(|count| count + 1);
             self.send(feed::open(self.id).raw());
+            if connection.welcome.sends_checkpoints {
+                self.send(&Request::Acknowledge(0).encode());
+            }
             messaging.on_connected(&self);
             let error = self.drive(&mut connection, &messaging).await;
             tracing::debug!(%shard, %error, "a feed has closed");
@@ -120,7 +144,11 @@ impl Feed {
     }
 
     /// Exchanges requests and events until the connection fails.
-    async fn drive(&self, connection: &mut ShardConnection, messaging: &Messaging) -> io::Error {
+    async fn drive(
+        self: &Rc<Self>,
+        connection: &mut ShardConnection,
+        messaging: &Messaging,
+    ) -> io::Error {
         let thread = &messaging.thread;
         let shard = self.shard.borrow().clone();
         let heard_at = Cell::new(thread.now());
@@ -168,7 +196,7 @@ impl Feed {
 
     /// Writes requests, and handles the events of one read.
     fn poll(
-        &self,
+        self: &Rc<Self>,
         connection: &mut ShardConnection,
         room: &mut Room,
         messaging: &Messaging,

@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use resp::redis::Message;
 
 use super::{Ledger, Session, State};
-use crate::format::entries;
+use crate::format::{entries, put_entry};
 use crate::messages::SessionId;
 
 pub(super) const JOURNAL: SessionId = SessionId(u64::MAX);
@@ -21,6 +21,8 @@ const MESSAGE_RETENTION: Duration = Duration::from_secs(4);
 const FIRST_RETENTION: Duration = Duration::from_secs(16);
 /// Far more messages than the memory limit lets a journal hold.
 const MAX_MESSAGES: u64 = 1 << 24;
+/// The `complete_from` of a stored session that stands for a feed. Release 0.5.0 lets it expire.
+const FEED: u64 = u64::MAX - 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
@@ -28,12 +30,16 @@ pub(super) struct Journal {
     position: u64,
     /// Earlier positions, each with the time at which the messages before it are dropped.
     checkpoints: VecDeque<(Duration, u64)>,
+    /// The feeds that the next leader must wait for (ADR 83).
+    feeds: Vec<u64>,
 }
 
 impl Ledger {
     /// Continues after the journal's loaded messages. The slots may still hold those of an earlier
     /// journal, whose numbers are far from its own.
     pub(super) fn load_journal(&mut self) {
+        let feeds = self.sessions.extract_if(.., |_, session| session.complete_from == FEED);
+        self.journal.feeds = feeds.map(|(id, _)| id.0).collect();
         let Some(session) = self.sessions.get_mut(&JOURNAL) else { return };
         let limit = session.complete_from.saturating_add(MAX_MESSAGES);
         while let Some(earlier) = session.stored.pop_back_if(|stored| stored.end > limit) {
@@ -64,6 +70,46 @@ impl Ledger {
     pub fn renew_journal(&mut self) {
         if let Some(session) = self.sessions.get_mut(&JOURNAL) {
             session.state = State::closed(self.next_rank);
+        }
+    }
+
+    /// Makes all positions so far invalid, which [needs a commit](Self::needs_commit).
+    pub fn cut_journal(&mut self) {
+        if let Some(session) = self.sessions.get_mut(&JOURNAL) {
+            self.journal.position += 1;
+            session.complete_from = self.journal.position;
+            self.has_changed_sessions = true;
+            self.needs_commit = true;
+        }
+    }
+
+    /// Whether the journal has stored a message that a router could still ask for.
+    pub fn has_recent_messages(&self) -> bool {
+        self.sessions.get(&JOURNAL).is_some_and(|session| {
+            session.stored.back().is_some_and(|stored| stored.end > session.complete_from)
+        })
+    }
+
+    /// The IDs of the feeds that are stored with the journal.
+    pub fn journal_feeds(&self) -> &[u64] {
+        if self.sessions.contains_key(&JOURNAL) { &self.journal.feeds } else { &[] }
+    }
+
+    /// Replaces those IDs. Returns whether that is a change, which
+    /// [needs a commit](Self::needs_commit).
+    pub fn set_journal_feeds(&mut self, feeds: Vec<u64>) -> bool {
+        let is_new = self.sessions.contains_key(&JOURNAL) && self.journal.feeds != feeds;
+        if is_new {
+            self.journal.feeds = feeds;
+            self.has_changed_sessions = true;
+            self.needs_commit = true;
+        }
+        is_new
+    }
+
+    pub(super) fn encode_journal_feeds(&self, list: &mut BytesMut) {
+        for feed in self.journal_feeds() {
+            put_entry(list, *feed, |out| out.put_u64(FEED));
         }
     }
 
@@ -99,7 +145,7 @@ impl Ledger {
     }
 
     pub(super) fn trim_journal(&mut self, now: Duration) {
-        let Journal { position, checkpoints } = &mut self.journal;
+        let Journal { position, checkpoints, .. } = &mut self.journal;
         let retention = if checkpoints.is_empty() { FIRST_RETENTION } else { MESSAGE_RETENTION };
         checkpoints.push_back((now + retention, *position));
         let due = std::iter::from_fn(|| checkpoints.pop_front_if(|(at, _)| *at <= now));

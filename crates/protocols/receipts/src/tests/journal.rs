@@ -121,3 +121,30 @@ fn the_journal_ends_on_a_full_disk_and_without_subscribers() {
         assert_eq!(shard.ledger.journal_position(), None);
     }
 }
+
+#[test]
+fn a_cut_outlasts_a_failover() {
+    let mut shard = Shard::with_journal();
+    shard.publish("a");
+    assert!(shard.ledger.has_recent_messages());
+    shard.ledger.cut_journal();
+    shard.commit();
+    shard.fail_over();
+    assert!(!shard.ledger.has_recent_messages());
+    assert_eq!(shard.publish("b"), 12);
+    assert_eq!([10, 11, 12].map(|at| shard.n_messages_from(at)), [None, None, Some(1)]);
+}
+
+#[test]
+fn feeds_are_stored_like_sessions_for_as_long_as_the_journal() {
+    let mut shard = Shard::with_journal();
+    assert_eq!([(); 2].map(|()| shard.ledger.set_journal_feeds(vec![3])), [true, false]);
+    shard.commit();
+    let feed = b"\x01\0\0\0\0\0\0\0\x03\0\0\0\x08\xff\xff\xff\xff\xff\xff\xff\xfe";
+    assert!(shard.disk[&0].starts_with(feed));
+    shard.fail_over();
+    assert_eq!(shard.ledger.journal_feeds(), [3]);
+    assert!(!shard.ledger.knows(SessionId(3)));
+    shard.ledger.close_journal();
+    assert!(shard.ledger.journal_feeds().is_empty());
+}

@@ -180,3 +180,17 @@ fn a_feed_gets_only_the_messages_of_its_namespaces_also_in_a_replay() {
     broker.close(1);
     assert!(!broker.has_subscribers());
 }
+
+#[test]
+fn a_new_shard_reports_a_gap_instead_of_replaying_what_may_have_been_overtaken() {
+    let succession = Succession { term: None, started_empty: true };
+    let mut broker = Broker { succession, ..Broker::default() };
+    publish(&mut broker, b"a", Duration::ZERO);
+    for (id, channel, is_continuous) in [(1, "news", false), (2, "other", true)] {
+        let mut events = broker.open(id).unwrap();
+        broker.acknowledge(id, 0);
+        broker.set_count(id, &Topic::shared(TopicKind::Channel, channel.into()), 1);
+        broker.start(id, Some(Predecessor::Empty));
+        assert_eq!(received(&mut events), [Event::Started { is_continuous }]);
+    }
+}
