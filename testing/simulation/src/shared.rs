@@ -79,8 +79,9 @@ pub(crate) struct Shared {
     pub(crate) history: RefCell<History>,
     pub(crate) true_replies: Rc<TrueReplies>,
     pub(crate) ledgers: RefCell<[Ledger; QUEUES]>,
-    /// The IDs of the messages whose publication was acknowledged.
-    pub(crate) published: RefCell<BTreeSet<u64>>,
+    /// The IDs of the messages whose publication was acknowledged. The value is below the IDs of
+    /// all messages that were sent after that, and above those of all others.
+    pub(crate) published: RefCell<BTreeMap<u64, u64>>,
     pub(crate) observed: Observed,
     /// The names of the desired shards.
     pub(crate) desired: watch::Sender<Vec<String>>,

@@ -36,6 +36,7 @@ pub(crate) enum Invariant {
     // Queues and messages.
     PoppedOnce,
     NoSilentGap,
+    MessagesInOrder,
     NoFalseEvent,
     NoStaleCache,
     // Transactions.

@@ -100,7 +100,8 @@ impl Session<'_> {
                 _ => vec!["EVAL", PUBLISH, "1", &key, CHANNEL, &message],
             };
             if let Outcome::Done(_) = self.call(&words, &[]).await? {
-                self.shared.published.borrow_mut().insert(id);
+                let acknowledged_at = self.shared.history.borrow_mut().new_value();
+                self.shared.published.borrow_mut().insert(id, acknowledged_at);
             }
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! Shell. A simulated subscriber. It checks NoSilentGap: while its connection stays open, it
-//! receives every message that was published after it subscribed, and none twice.
+//! receives every message that was published after it subscribed, and none twice. It also checks
+//! MessagesInOrder: no message passes one that was acknowledged before it was sent, unless the
+//! connection is about to be closed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,18 +31,32 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
         let first = shared.history.borrow_mut().new_value();
         shared.log(&format!("client-{number} is subscribed from message {first}"));
         let (mut received, mut ended_at) = (BTreeSet::new(), None);
+        let mut overtaken = None;
         while let Ok(Ok(ids)) = timeout(PING_TIMEOUT, ping(&mut connection)).await {
             for id in ids {
+                let acknowledged_at = shared.published.borrow().get(&id).copied();
+                if let Some((at, newest)) = acknowledged_at.zip(received.last().copied())
+                    && id > first
+                    && newest > at
+                {
+                    overtaken.get_or_insert((id, newest, Instant::now()));
+                }
                 require!(
                     received.insert(id),
                     NoSilentGap,
                     "client-{number} received message {id} twice"
                 );
             }
-            if is_over() {
+            if let Some((id, newest, since)) = overtaken {
+                require!(
+                    since.elapsed() < DELIVERY_TIMEOUT,
+                    MessagesInOrder,
+                    "client-{number} is still connected, but got message {newest} before {id}"
+                );
+            } else if is_over() {
                 let published = shared.published.borrow();
-                let missing = published.range(first..).find(|id| !received.contains(*id));
-                let Some(missing) = missing else { break };
+                let missing = published.range(first..).find(|(id, _)| !received.contains(*id));
+                let Some((missing, _)) = missing else { break };
                 require!(
                     ended_at.get_or_insert_with(Instant::now).elapsed() < DELIVERY_TIMEOUT,
                     NoSilentGap,
