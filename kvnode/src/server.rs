@@ -123,7 +123,8 @@ async fn serve_control_requests(
     thread: Rc<DataThread>,
     mut requests: mpsc::UnboundedReceiver<ControlRequest>,
 ) {
-    while let Some(request) = requests.recv().await {
+    while let Some(mut request) = requests.recv().await {
+        thread.delay_freeze(&mut request);
         let mut executor = thread.executor.borrow_mut();
         let should_retry_held = executor.control(request);
         // No reply waits for the events of expiry and eviction, unless it depends on their keys.

@@ -11,7 +11,7 @@ use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
 use store::{BatchNo, BlockingLimit, Durability};
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use super::lone_writer::InlineFsyncPolicy;
@@ -20,7 +20,7 @@ use super::readers::Readers;
 use super::recent_keys::RecentKeys;
 use super::wakeups::{Alarm, Mailboxes};
 use crate::config::Config;
-use crate::executor::{Executor, Hold, LockWaiter, MAX_ABSENCE};
+use crate::executor::{ControlRequest, Executor, Hold, LockWaiter, MAX_ABSENCE};
 use crate::memory::UNCOUNTED_BYTES;
 use crate::metrics::Metrics;
 
@@ -125,15 +125,44 @@ impl DataThread {
     /// Makes the reply that is queued next wait for the deliveries that its request depends on.
     #[inline]
     pub(super) fn end_request(&self, executor: &mut Executor, output: &mut Output) {
-        if let Some(number) = executor.deliveries().end_request() {
+        if let Some(number) = self.start_waiting(executor) {
             output.await_delivery(number);
-            executor.deliveries().limit_wait(since_boot() + MAX_ABSENCE);
-            self.check_deliveries(executor);
-            // Even a lazy write must be committed now, because its deliveries wait for that.
-            if executor.has_open_writes() {
-                self.seal_soon();
-            }
         }
+    }
+
+    /// Makes the response to a table that freezes a range wait for the deliveries so far. Otherwise
+    /// the events of the range's next owner could overtake them.
+    pub(super) fn delay_freeze(&self, request: &mut ControlRequest) {
+        let ControlRequest::Publish { range_table, applied } = request else { return };
+        if !range_table.ranges.iter().any(|(_, claim)| claim.frozen) {
+            return;
+        }
+        let mut executor = self.executor.borrow_mut();
+        executor.deliveries().await_all();
+        let Some(number) = self.start_waiting(&mut executor) else { return };
+        let (sender, response) = oneshot::channel();
+        let applied = std::mem::replace(applied, sender);
+        let mut delivered = self.delivered.subscribe();
+        shell::task::spawn_local(async move {
+            if delivered.wait_for(|completed| *completed >= number).await.is_ok()
+                && let Ok(batch) = response.await
+            {
+                let _ = applied.send(batch);
+            }
+        });
+    }
+
+    /// Ends the running request, and returns the delivery that it waits for.
+    #[inline]
+    fn start_waiting(&self, executor: &mut Executor) -> Option<u64> {
+        let number = executor.deliveries().end_request()?;
+        executor.deliveries().limit_wait(since_boot() + MAX_ABSENCE);
+        self.check_deliveries(executor);
+        // Even a lazy write must be committed now, because its deliveries wait for that.
+        if executor.has_open_writes() {
+            self.seal_soon();
+        }
+        Some(number)
     }
 
     /// Wakes the replies whose deliveries are completed, and sets the timer for the others.

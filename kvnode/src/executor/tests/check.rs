@@ -105,7 +105,7 @@ fn the_handshake_checks_identity_and_token() {
     assert!(fixture.call(&of_0_4).ends_with("upgrade the router"));
     assert!(!fixture.client.is_router);
     let reply = fixture.call(&hello(&cluster, &incarnation, "unused"));
-    assert_eq!(reply, "[5, 1, 0]", "the shard replies after fsync");
+    assert_eq!(reply, "[5, 1, 0, 1]", "the shard replies after fsync");
     assert!(fixture.client.is_router);
     assert_eq!(fixture.client.protocol(), resp::Protocol::Resp3WithResp2Nulls);
 
@@ -116,7 +116,7 @@ fn the_handshake_checks_identity_and_token() {
         let text = fixture.call(&hello(&cluster, &incarnation, wrong));
         assert!(text.starts_with("WRONGTOKEN ") && !fixture.client.is_router, "{wrong}: {text}");
     }
-    assert_eq!(fixture.call(&hello(&cluster, &incarnation, "t0ken")), "[5, 1, 0]");
+    assert_eq!(fixture.call(&hello(&cluster, &incarnation, "t0ken")), "[5, 1, 0, 1]");
     assert!(fixture.client.is_router);
 }
 

@@ -147,3 +147,17 @@ fn a_shard_that_shuts_down_still_waits_for_acknowledgements() {
         feed.expect_replies(&["closed"]).await;
     });
 }
+
+#[test]
+fn a_range_is_handed_off_only_after_its_messages() {
+    with_server(config(), async |server| {
+        let (mut feed, mut writer) = (server.subscribed_feed().await, server.connect().await);
+        writer.send(&[WRITE_AND_PUBLISH]).await;
+        let acknowledgement = feed.expect_delivery("MESSAGE").await;
+        let mut freezing = std::pin::pin!(server.publish(frozen("key")));
+        let early = tokio::time::timeout(Duration::from_millis(SILENCE_MS), &mut freezing).await;
+        assert!(early.is_err());
+        feed.write(&acknowledgement).await;
+        freezing.await;
+    });
+}
