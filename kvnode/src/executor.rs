@@ -69,6 +69,7 @@ use crate::metrics::Metrics;
 use context::TaskContext;
 use control::barrier::Barrier;
 use eviction::EvictionDriver;
+use handlers::databases::Snapshots;
 use handlers::scanned::ScannedChunk;
 use handlers::timing::Stopwatch;
 use locks::Locks;
@@ -140,6 +141,7 @@ pub(crate) struct Executor {
     table_bytes: u64,
     /// The chunks that other threads have run. Those of abandoned commands go with the next sample.
     scanned: Vec<ScannedChunk>,
+    snapshots: Snapshots,
 }
 
 impl Executor {
@@ -208,6 +210,7 @@ impl Executor {
             upcoming: UpcomingGets::default(),
             table_bytes: 0,
             scanned: Vec::new(),
+            snapshots: Snapshots::default(),
         }
     }
 

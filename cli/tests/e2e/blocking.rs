@@ -124,3 +124,42 @@ fn blocked_clients_wait_through_failover_and_rescaling() -> anyhow::Result<()> {
         cluster.kill_all().await
     })
 }
+
+#[test]
+fn a_waiter_is_served_before_later_commands() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::start(Options::shards(3)).await?;
+        let router = Router::start(&cluster).await?;
+        let (mut writer, mut observer) = (router.client().await?, cluster.client().await?);
+        // The pipelines run on one shard, as a unit, and as a transaction.
+        for others in ["", "MSET a 1 b 1 c 1 d 1\r\n", "SUNIONSTORE e f g h\r\n"] {
+            for (command, push, later, [reply, later_reply]) in [
+                (
+                    "XREAD BLOCK 0 STREAMS k 0",
+                    "XADD k 1-1 f x",
+                    "DEL k",
+                    ["[[k [[1-1 [f x]]]]]", "1"],
+                ),
+                ("BLPOP k 0", "RPUSH k x", "LPOP k", ["[k x]", "(nil)"]),
+                ("BLPOP k 0", "RPUSH k x", "BLPOP k 0.01", ["[k x]", "(nil)"]),
+                (
+                    "BZPOPMIN k 0",
+                    "ZADD k 1 x",
+                    "EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k ZCARD",
+                    ["[k x 1]", "0"],
+                ),
+            ] {
+                let mut waiter = block(&cluster, command, 1).await?;
+                writer.send(format!("{others}{push}\r\n{later}\r\n").as_bytes()).await?;
+                for _ in 0..=others.lines().count() {
+                    writer.read_reply().await?;
+                }
+                expect(&mut writer, later_reply).await?;
+                expect(&mut waiter, reply).await?;
+                wait_for_blocked(&mut observer, 0).await?;
+            }
+        }
+        router.stop().await?;
+        cluster.stop().await
+    })
+}

@@ -1,6 +1,8 @@
 //! Commands, transactions and scripts are atomic across shards.
 
 pub(crate) mod bank;
+mod databases;
+mod nominees;
 
 use std::time::Instant;
 
@@ -88,7 +90,7 @@ fn the_keys_of_a_killed_router_become_free() -> anyhow::Result<()> {
             freeze(process)?;
             if !has_intents(&status).await? {
                 send(process, Signal::CONT)?;
-                anyhow::bail!("no shard has an intent");
+                anyhow::bail!("no shard has a vote or an intent");
             }
             Ok(())
         });
@@ -124,18 +126,16 @@ fn load_test_an_oversized_request_changes_nothing() -> anyhow::Result<()> {
         client.require(&format!("EXISTS {keys}"), "0").await?;
 
         let value = vec![b'x'; LARGE_VALUE_BYTES];
-        for name in ["MSETNX", "MSET"] {
-            let mut words = vec![name.as_bytes()];
-            words.extend(ACCOUNTS.iter().flat_map(|key| [key.as_bytes(), &value]));
-            let refusal = client.call(&words).await?.text();
-            ensure!(refusal.starts_with("-ERR") && refusal.contains("at most"), "{refusal}");
-            client.require(&format!("EXISTS {keys}"), "0").await?;
-        }
+        let mut words = vec![&b"MSETNX"[..]];
+        words.extend(ACCOUNTS.iter().flat_map(|key| [key.as_bytes(), &value]));
+        let refusal = client.call(&words).await?.text();
+        ensure!(refusal.starts_with("-ERR") && refusal.contains("at most"), "{refusal}");
+        client.require(&format!("EXISTS {keys}"), "0").await?;
 
-        for key in ACCOUNTS {
-            let reply = client.call(&[b"SET", key.as_bytes(), &value]).await?.text();
-            ensure!(reply == "OK", "{reply}");
-        }
+        // Each shard can execute its part of an MSET by itself.
+        words[0] = b"MSET";
+        let reply = client.call(&words).await?.text();
+        ensure!(reply == "OK", "{reply}");
         client.require(&format!("DEL {keys}"), "8").await?;
         cluster.stop().await
     })
@@ -155,9 +155,11 @@ async fn wait_for_every_client(bank: &Bank) -> anyhow::Result<()> {
 async fn has_intents(status: &Status) -> anyhow::Result<bool> {
     for address in status.shards.iter().filter_map(|shard| shard.address.as_ref()) {
         let info = Client::connect(address).await?.words("INFO stats").await?;
-        let intents = info.lines().find_map(|line| line.strip_prefix("transaction_intents:"));
-        if intents.with_context(|| info.clone())? != "0" {
-            return Ok(true);
+        for field in ["transaction_intents:", "transaction_votes:"] {
+            let count = info.lines().find_map(|line| line.strip_prefix(field));
+            if count.with_context(|| info.clone())? != "0" {
+                return Ok(true);
+            }
         }
     }
     Ok(false)

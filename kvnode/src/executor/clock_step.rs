@@ -16,7 +16,9 @@ pub(super) fn correct_ttls(context: &mut TaskContext<'_>) {
     // Skip keys that are no longer served or are locked.
     ttls.retain(|(key, _)| context.serves(key.point()));
     ttls.retain(|(key, _)| {
-        !context.renames.is_locked(key) && !context.locks.is_locked(key.point())
+        !context.renames.is_locked(key)
+            && !context.locks.is_locked(key.point())
+            && !context.locks.locks_database_of(key, false)
     });
     // At time 0, no record counts as expired.
     let mut transaction = context.transaction(0);

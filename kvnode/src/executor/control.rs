@@ -188,6 +188,7 @@ impl Executor {
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
         self.table_bytes = self.store().table_statistics().scanned_bytes;
         self.scanned = Vec::new();
+        self.drop_unused_snapshots(None, since_boot());
         self.data.writer.receipts().expire(now);
         self.charge_receipts();
         self.data.evictor.end_interval(self.data.clock.expiry_now());

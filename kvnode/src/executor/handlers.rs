@@ -2,6 +2,8 @@
 
 mod attempt;
 mod backend;
+mod ballot;
+pub(super) mod databases;
 pub(super) mod digests;
 mod exec;
 mod flush;
@@ -32,8 +34,9 @@ use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, look
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::{KeyHash, Point};
 use router_protocol::{Header, RangeRefusal, RequestContext, alone, legacy, routing_key};
-use runner::Call;
+use runner::{Call, role_of};
 use store::RecordKey;
+use transactions::Role;
 
 use super::eviction::check_room;
 use super::limits::check_reply;
@@ -57,6 +60,7 @@ impl Executor {
         prefetch: Prefetch,
         server_info: impl FnOnce() -> ServerInfo,
     ) -> CommandOutcome {
+        self.wake_waiters();
         let spec = lookup(command.name());
         // Acknowledgements must not look like traffic.
         if prefetch != Prefetch::AfterMiss && spec.is_none_or(|it| it.id != Id::RingkvSession) {
@@ -249,7 +253,8 @@ impl Executor {
             invocation.reach.collect_keys(command, spec, hash, keys)?;
         }
         let keys = keys.as_slice();
-        self.check_keys(session, invocation.context.database, command, spec, keys)?;
+        let call = Call { command, spec, keys };
+        self.check_keys(session, invocation.context.database, call, role_of(spec))?;
         let limits = self.limits_of(session, spec, command);
         // Such a write may remove what it returns, as GETDEL does.
         let returns_data = spec.kind == Kind::Write && !spec.has_short_reply(command);
@@ -261,7 +266,6 @@ impl Executor {
             session.blocked_ranges(),
             Some(keys),
             |transaction, guards, scripts| {
-                let call = Call { command, spec, keys };
                 let reach = invocation.reach;
                 let result =
                     ShardBackend::run_call(call, transaction, guards, reach, scripts, limits);
@@ -285,9 +289,8 @@ impl Executor {
         &mut self,
         session: &Session,
         database: u8,
-        command: &Command,
-        spec: &CommandSpec,
-        keys: &[RecordKey],
+        Call { command, spec, keys }: Call<'_>,
+        role: Role,
     ) -> Result<(), NotRun> {
         let is_write = spec.kind == Kind::Write;
         if is_write {
@@ -299,6 +302,7 @@ impl Executor {
             // A script is checked again at each call that writes.
             guards.check(key, is_write && !spec.is_script())?;
         }
+        self.locks.check_waiters(keys, role)?;
         self.locks.note_served(session, keys);
         let growth = match database {
             // A worker that starts must be able to load its scripts.

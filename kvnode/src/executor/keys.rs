@@ -37,6 +37,12 @@ impl Guards<'_> {
         if self.renames.is_locked(key) { Err(self.lock_refusal(key.point())) } else { Ok(()) }
     }
 
+    /// Like [`Self::check`], for a request that has locked the key's whole database.
+    pub(super) fn check_for_holder(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
+        self.check_served(key, is_write)?;
+        if self.renames.is_locked(key) { Err(self.lock_refusal(key.point())) } else { Ok(()) }
+    }
+
     /// Checks only that no transaction across shards has locked the key.
     #[inline]
     pub(super) fn check_unlocked(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
@@ -46,6 +52,9 @@ impl Guards<'_> {
             && !planted::is(bug)
         {
             return Err(self.locks.refusal(key.point()));
+        }
+        if self.locks.locks_database_of(key, is_write) {
+            return Err(NotRun::Locked(key.point()));
         }
         Ok(())
     }

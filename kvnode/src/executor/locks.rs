@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use commands::{CommandError, Session};
+use planted::Bug;
 use ring::{Point, RangeSet, RingRange};
 use shell::clock::since_boot;
 use shell::memory::{MemoryBudget, Reservation};
 use store::{BatchNo, RecordKey, TransactionRecordKind, VoteLog};
-use transactions::{Limits, Participant, Usage};
+use transactions::{Limits, Participant, Role, Usage};
 
 use super::NotRun;
+use super::messaging::woken::Woken;
 use crate::memory::UNCOUNTED_BYTES;
 
 const MAX_LOCK_BYTES: usize = 64 << 20;
@@ -37,6 +39,8 @@ impl LockWaiter {
 
 pub(super) struct Locks {
     pub(super) participant: Participant<LockWaiter>,
+    /// The blocked clients that go first on their keys.
+    pub(super) woken: Woken,
     /// The owned ranges whose intents and decisions could not be listed. They are closed.
     pub(super) unlisted: RangeSet,
     /// Whether the log of votes cannot be read, so that any key may have a vote.
@@ -55,6 +59,7 @@ impl Locks {
         Self {
             has_damaged_votes: !participant.load_votes(log, since_boot()),
             participant,
+            woken: Woken::default(),
             unlisted: RangeSet::default(),
             last_finish: 0,
             blocked: BTreeMap::new(),
@@ -72,6 +77,27 @@ impl Locks {
     pub(super) fn is_locked(&self, point: Point) -> bool {
         self.participant.is_locked(point)
             || !self.unlisted.is_empty() && self.unlisted.contains(point)
+    }
+
+    /// Whether a lock on its whole database keeps anyone else from reading or writing a key.
+    #[inline]
+    pub(super) fn locks_database_of(&self, key: &RecordKey, writes: bool) -> bool {
+        !self.participant.is_idle()
+            && self.participant.locks_database(key.database(), writes)
+            && !planted::is(Bug::CommandsPassDatabaseLock)
+    }
+
+    /// Checks that a command would pass no blocked client that one of its keys has woken.
+    #[inline]
+    pub(super) fn check_waiters(&self, keys: &[RecordKey], role: Role) -> Result<(), NotRun> {
+        if self.woken.is_empty() {
+            return Ok(());
+        }
+        let is_taken = |it: &Point| self.woken.precedence(*it).is_some_and(|it| !it.admits(role));
+        keys.iter()
+            .map(RecordKey::point)
+            .find(is_taken)
+            .map_or(Ok(()), |it| Err(NotRun::Locked(it)))
     }
 
     /// Whether a [locked](Self::is_locked) record may still be read.
@@ -106,7 +132,13 @@ impl Locks {
 
     /// Arranges a wake-up for a command that has met the lock at `point`.
     pub(super) fn note_refused(&mut self, session: &Session, point: Point) {
-        self.participant.note_refused(point, LockWaiter::of(session));
+        let waiter = LockWaiter::of(session);
+        self.woken.note_delayed(point, since_boot());
+        if self.woken.precedence(point).is_some() || self.participant.has_database_lock() {
+            self.participant.set_aside(point, waiter);
+        } else {
+            self.participant.note_refused(point, waiter);
+        }
         if session.is_router {
             self.blocked.insert((session.client.id(), point.slot().start()), point);
         }

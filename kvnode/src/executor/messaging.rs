@@ -8,6 +8,7 @@ mod relay;
 pub(super) mod settings;
 pub(super) mod trackers;
 pub(super) mod waiters;
+pub(super) mod woken;
 
 use std::time::Duration;
 
@@ -122,17 +123,13 @@ impl Executor {
             && self.data.journal.expect_resumption();
         broker.deliveries.leave(id, may_resume, since_boot());
         broker.close(id);
+        self.locks.woken.remove_feed(id, since_boot());
         self.data.trackers.track(id, Vec::new());
     }
 
     #[inline]
     pub(crate) const fn deliveries(&mut self) -> &mut Deliveries {
         &mut self.data.broker.deliveries
-    }
-
-    /// Makes the running request wait for what it has sent to all feeds that track keys.
-    pub(super) fn await_trackers(&mut self) {
-        self.data.trackers.feeds().for_each(|feed| self.data.broker.deliveries.add(feed));
     }
 
     /// Returns the number of a checkpoint, if one must follow the events that a feed has now.
@@ -206,7 +203,7 @@ impl Executor {
     }
 
     pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
-        let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
+        let broker = &mut self.data.broker;
         match request {
             Request::Count(topic, count) => broker.set_count(feed, &topic, count),
             Request::Start(predecessor) => broker.start(feed, predecessor),
@@ -218,7 +215,7 @@ impl Executor {
             }
             Request::Sync(number) => self.sync_feed(feed, number),
             Request::Acknowledge(number) => broker.acknowledge(feed, number),
-            Request::Cancel(number) => waiters.remove(WaiterId { feed, number }),
+            Request::Cancel(number) => self.remove_waiter(WaiterId { feed, number }),
             Request::Join(router) => {
                 let events = broker.relay.join(feed, router);
                 broker.send_all(events);
@@ -231,6 +228,11 @@ impl Executor {
             Request::Settings(sent) => self.adopt_settings(feed, &sent),
         }
         self.wake_waiters();
+    }
+
+    /// Whether blocked or tracking clients wait for the open batch, whose commit then is urgent.
+    pub(super) fn has_awaited_writes(&self) -> bool {
+        self.data.waiters.has_writes() || self.data.trackers.has_writes()
     }
 
     /// Sends the invalidations for the writes so far. They leave once those writes are released.
@@ -252,9 +254,19 @@ impl Executor {
         }
         let writer = &mut self.data.writer;
         let wakeups = waiters.take_wakeups(|key, awaited| n_available(writer, key, awaited));
-        for waiter in wakeups {
+        for (waiter, point) in wakeups {
             self.data.broker.send(waiter.feed, writer.last_batch(), &Event::Wake(waiter.number));
+            if self.data.broker.is_started(waiter.feed) {
+                self.locks.woken.add(waiter, point, since_boot());
+            }
         }
+    }
+
+    /// Forgets a waiter that has its reply. If it has left its elements, the next one is woken.
+    pub(super) fn remove_waiter(&mut self, waiter: WaiterId) {
+        self.data.waiters.remove(waiter);
+        self.wake_waiters();
+        self.locks.woken.remove(waiter, since_boot());
     }
 }
 

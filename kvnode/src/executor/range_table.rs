@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
-use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
+use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, RingRange};
 use router_protocol::settings::legacy::Envelope;
 use shard_api::delta::Revision;
 use shard_api::quota::DatabaseSize;
@@ -72,6 +72,11 @@ pub(crate) struct Claims {
 }
 
 impl RangeTable {
+    /// The owned ranges that are not frozen.
+    pub(super) fn served(&self) -> RangeSet {
+        self.ranges.ranges_where(|claim| !claim.frozen)
+    }
+
     /// Creates the table of a shard that owns nothing and may not serve yet.
     pub(crate) fn waiting(reason: impl Into<String>) -> Self {
         Self {

@@ -34,6 +34,12 @@ impl Renames {
         !self.locked.is_empty() && self.locked.contains(key)
     }
 
+    /// The point of a locked key in one of these databases, if there is any.
+    pub(super) fn locked_in(&self, databases: ring::DatabaseSet) -> Option<ring::Point> {
+        let is_covered = |key: &&RecordKey| key.database().is_some_and(|it| databases.contains(it));
+        self.locked.iter().find(is_covered).map(RecordKey::point)
+    }
+
     /// Replaces the indexed intents of a record.
     pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
         let key = |database: u8| {

@@ -43,6 +43,14 @@ pub(super) fn start_after_miss(
         let thread = Rc::clone(thread);
         return PrefetchTask::new(spawn_local(async move { scan(&thread, job).await }));
     }
+    if let Some(job) = thread.executor.borrow().plan_snapshot_listing(command) {
+        let thread = Rc::clone(thread);
+        return PrefetchTask::new(spawn_local(async move {
+            if let Some(found) = thread.readers.run(|_| job.run()).await.flatten() {
+                thread.executor.borrow_mut().add_listed(found);
+            }
+        }));
+    }
     let mut cold_reads = Vec::new();
     let is_listed =
         thread.executor.borrow().list_records(header.context.database, command, &mut cold_reads);

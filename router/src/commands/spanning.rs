@@ -25,6 +25,19 @@ pub(crate) enum Stage {
     InTransaction,
 }
 
+/// A request that locks whole databases instead of keys (ADR 82).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum DatabaseRequest {
+    /// FLUSHDB or FLUSHALL.
+    Flush { all_databases: bool },
+    /// KEYS, with its pattern.
+    Keys(Bytes),
+    /// DBSIZE.
+    Count,
+    /// One that is too large for a transaction.
+    Large,
+}
+
 /// A request that may use several slots, and has no reply yet.
 #[derive(Debug)]
 pub(crate) struct Spanning {
@@ -37,6 +50,7 @@ pub(crate) struct Spanning {
     pub(crate) too_large: Option<Bytes>,
     /// The round of a read with marks that is in flight.
     pub(crate) read: Option<Box<MarkedRead>>,
+    pub(crate) on_databases: Option<DatabaseRequest>,
 }
 
 impl Spanning {
@@ -44,7 +58,17 @@ impl Spanning {
         // Only a transaction reports that a collection is too large to change slots in one step.
         let is_rename = matches!(&request, ClientRequest::Command(it) if it.name_is("RENAME"));
         let stage = if is_rename { Stage::NeedsTransaction } else { Stage::New };
-        Self { writes: request.has_effects(), request, script, stage, too_large: None, read: None }
+        let writes = request.has_effects();
+        Self { writes, request, script, stage, too_large: None, read: None, on_databases: None }
+    }
+
+    pub(crate) fn on_databases(command: Command, kind: DatabaseRequest) -> Self {
+        Self {
+            writes: matches!(kind, DatabaseRequest::Flush { .. }),
+            stage: Stage::NeedsTransaction,
+            on_databases: Some(kind),
+            ..Self::new(ClientRequest::Command(command), None)
+        }
     }
 
     pub(crate) const fn is_sent(&self) -> bool {

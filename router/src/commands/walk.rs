@@ -1,5 +1,6 @@
 //! Pure. Commands that cover the whole ring: SCAN, KEYS, DBSIZE, FLUSHALL and RANDOMKEY. They run
-//! in rounds, which ask many shards at once. A request is a chunk: some ranges of one shard.
+//! in rounds, which ask many shards at once. A request is a chunk: some ranges of one shard. From
+//! cluster version 0.6, those that must be atomic lock their databases instead.
 //!
 //! Exactly one executed chunk covers each point, even if ranges change owner during the walk. A
 //! shard may stop early or refuse, which leaves a gap. A page of SCAN ends at the first gap.
@@ -16,6 +17,7 @@ use router_protocol::MAX_FLUSH_RANGES;
 use router_protocol::listing::{ListReply, ListRequest, MAX_RANGES};
 use tokio::time::Instant;
 
+use crate::commands::spanning::DatabaseRequest;
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 use crate::routing::table::ShardIndex;
 use window::{Extent, Sample, Window, width};
@@ -123,8 +125,26 @@ impl Walk {
         walk
     }
 
+    /// The client's command, without the options that have no effect.
+    pub(crate) fn command(&self) -> Command {
+        Command::new(&Vec::from_iter([self.name().as_bytes()].into_iter().chain(self.pattern())))
+    }
+
+    /// The atomic request that can replace this walk, unless the walk has begun.
+    pub(crate) fn atomic(&self) -> Option<DatabaseRequest> {
+        match &self.kind {
+            _ if self.n_completed > 0 || !self.chunks.is_empty() || self.error.is_some() => None,
+            WalkKind::Scan { .. } | WalkKind::RandomKey { .. } => None,
+            WalkKind::Keys { options: [_, pattern], .. } => {
+                Some(DatabaseRequest::Keys(pattern.clone()))
+            }
+            WalkKind::Count => Some(DatabaseRequest::Count),
+            &WalkKind::Flush { all_databases } => Some(DatabaseRequest::Flush { all_databases }),
+        }
+    }
+
     /// The argument of KEYS.
-    pub(crate) fn pattern(&self) -> Option<&[u8]> {
+    fn pattern(&self) -> Option<&[u8]> {
         if let WalkKind::Keys { options: [_, pattern], .. } = &self.kind {
             Some(pattern)
         } else {
@@ -133,7 +153,7 @@ impl Walk {
     }
 
     /// The name of the client's command.
-    pub(crate) const fn name(&self) -> &'static str {
+    const fn name(&self) -> &'static str {
         match self.kind {
             WalkKind::Scan { .. } => "SCAN",
             WalkKind::Keys { .. } => "KEYS",

@@ -1,10 +1,10 @@
 //! Shell. A worker's service for transactions across shards (ADR 44).
 //!
 //! The [`scheduler`] divides the submitted requests into batches. If the shards can execute a
-//! [`batch`], it runs as a [`unit`](mod@unit). Otherwise it gets one [`attempt`], which locks its
-//! keys and runs it on copies, and then a [`commit`]. Requests that do not finish return to the
-//! scheduler. If a key is unavailable, they wait there for a [`probe`]. Those for a key that many
-//! workers contend for are subject to [`forwarding`].
+//! [`batch`], it runs as a [`unit`](mod@unit). Otherwise it is [`rehearsed`]: an [`attempt`] locks
+//! its keys and runs it on copies, and then votes or a [`commit`] apply it. Requests that do not
+//! finish return to the scheduler for [`retries`]. If a key is unavailable, they wait there for a
+//! [`probe`]. Those for a key that many workers contend for are subject to [`forwarding`].
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,6 +26,7 @@ use transactions::Priority;
 use transactions::forwarding::{Executed, Ledger};
 
 use crate::commands::script_history::Fingerprint;
+use crate::commands::spanning::DatabaseRequest;
 use crate::data::client::Client;
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
@@ -34,6 +35,7 @@ use crate::routing::table::Table;
 mod attempt;
 mod backlogs;
 mod batch;
+mod candidacy;
 mod cause;
 mod commit;
 mod completions;
@@ -42,6 +44,8 @@ mod job;
 mod link;
 mod memory;
 mod probe;
+mod rehearsed;
+mod retries;
 mod routes;
 mod scheduler;
 mod unit;
@@ -63,6 +67,8 @@ pub(crate) struct Submission {
     pub(crate) request: Arc<Request>,
     pub(crate) to: Destination,
     pub(crate) track: Option<Track>,
+    /// Set if the request locks whole databases.
+    pub(crate) on_databases: Option<DatabaseRequest>,
 }
 
 /// What has become of a request.
@@ -149,13 +155,15 @@ impl Transactions {
 
     /// Queues a request. Those of one client take effect in the order of their submission.
     pub(crate) fn submit(&self, submission: Submission) {
-        let Submission { request, to, track } = submission;
+        let Submission { request, to, track, on_databases } = submission;
         let mut job = Job::new(request, Origin::Client(to));
         let request = &job.request;
         job.track = track;
         job.spans_shards = request.has_script() && self.leaves_slot(request);
-        job.may_be_forwarded = request.is_self_contained()
+        job.may_be_forwarded = on_databases.is_none()
+            && request.is_self_contained()
             && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES;
+        job.on_databases = on_databases;
         self.enqueue(request.context().client, job);
     }
 

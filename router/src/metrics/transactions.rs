@@ -27,7 +27,7 @@ const MIN_SAMPLES: u64 = 2;
 type Selector = fn(&TransactionCounters) -> &LocalCounter;
 
 /// The field of INFO and the help text of each counter. Its metric has the name after `ringkv_`.
-pub(super) const COUNTERS: [(&str, &str, Selector); 14] = [
+pub(super) const COUNTERS: [(&str, &str, Selector); 16] = [
     (
         "ringkv_transactions",
         "Completed transactions across shards, each a batch of requests",
@@ -63,6 +63,12 @@ pub(super) const COUNTERS: [(&str, &str, Selector); 14] = [
     ("ringkv_unit_fallbacks", "Units whose requests needed locks and copies after all", |of| {
         &of.unit_fallbacks
     }),
+    ("ringkv_voted_transactions", "Transactions with locks that committed by votes", |of| {
+        &of.voted
+    }),
+    ("ringkv_settled_runs", "Forwarded runs whose outcome came from the shards' receipts", |of| {
+        &of.settlements
+    }),
     ("ringkv_marked_reads", "Reads across shards that needed no transaction", |of| &of.reads),
     ("ringkv_marked_read_repeats", "Second rounds of reads without a transaction", |of| {
         &of.read_repeats
@@ -88,6 +94,8 @@ pub(crate) struct TransactionCounters {
     pub(crate) skews: LocalCounter,
     pub(crate) units: LocalCounter,
     pub(crate) unit_fallbacks: LocalCounter,
+    pub(crate) voted: LocalCounter,
+    pub(crate) settlements: LocalCounter,
     pub(crate) reads: LocalCounter,
     pub(crate) read_repeats: LocalCounter,
     pub(crate) read_fallbacks: LocalCounter,

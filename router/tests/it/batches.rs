@@ -4,6 +4,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use ring::ClusterVersion;
 use router::{Config, Router};
 use testkit::{Client, TIMEOUT, until};
 
@@ -20,6 +21,24 @@ fn start(configure: impl FnOnce(&mut Config)) -> World {
         config.threads = 1;
         configure(config);
     })
+}
+
+/// Starts a cluster whose transactions commit at their homes.
+fn start_unfinalized() -> World {
+    World::start_in(ClusterVersion::V0_5, 3, |config| config.threads = 1)
+}
+
+/// Starts a cluster whose router has the connections that it needs to commit by votes.
+fn start_voting() -> World {
+    let world = start(|_| {});
+    let mut client = world.client();
+    until("a transaction has voted", || {
+        client.call(&increment(0, 1));
+        client.call(&increment(0, 2));
+        client.call(&format!("DEL {} {} {}", key(0), key(1), key(2)));
+        world.shards.iter().all(|shard| count(shard, "VOTE") > 0)
+    });
+    world
 }
 
 pub(crate) fn key(shard: usize) -> String {
@@ -115,7 +134,7 @@ fn scripts_that_share_only_an_undeclared_key_share_one_commit() {
 
 #[test]
 fn a_connection_that_ends_at_any_step_leaves_the_transaction_applied_once() {
-    let world = start(|_| {});
+    let world = start_unfinalized();
     let mut client = world.client();
     let mut n = 0;
     for (shard, step) in [(1, "LOCK"), (1, "PREPARE"), (0, "COMMIT"), (1, "FINISH")] {
@@ -127,6 +146,23 @@ fn a_connection_that_ends_at_any_step_leaves_the_transaction_applied_once() {
                 assert_eq!(client.call(&command), format!("[{n} {n}]"), "{step} {cut:?}");
             }
             until("it has reconnected", || world.shards[shard].state().handshakes > handshakes);
+        }
+    }
+}
+
+#[test]
+fn a_connection_that_ends_during_the_votes_leaves_the_transaction_applied_once() {
+    for step in ["VOTE", "END"] {
+        for cut in [Cut::Executed, Cut::Unexecuted, Cut::Bye] {
+            let world = start_voting();
+            let mut client = world.client();
+            assert_eq!(client.call(&read(0, 1)), "[nil nil]");
+            let handshakes = world.shards[1].state().handshakes;
+            world.shards[1].cut_at(&format!("RINGKV.TXN {step}"), cut);
+            for command in [increment(0, 1), read(0, 1)] {
+                assert_eq!(client.call(&command), "[1 1]", "{step} {cut:?}");
+            }
+            until("it has reconnected", || world.shards[1].state().handshakes > handshakes);
         }
     }
 }
@@ -148,7 +184,7 @@ fn a_commit_without_a_decision_or_a_receipt_fails_only_the_writes_of_its_batch()
 
 #[test]
 fn a_transaction_follows_a_handoff_before_and_after_its_commit() {
-    let world = start(|_| {});
+    let world = start_unfinalized();
     let mut client = world.client();
     let slot = ring::Point::of(key(1).as_bytes()).slot();
     for (step, from, to, n) in [("PREPARE", 1, 2, 1), ("FINISH", 2, 1, 2)] {
@@ -158,6 +194,17 @@ fn a_transaction_follows_a_handoff_before_and_after_its_commit() {
         assert_eq!(client.reply(), format!("[{n} {n}]"));
         assert_eq!(client.call(&read(0, 1)), format!("[{n} {n}]"));
     }
+}
+
+#[test]
+fn a_transaction_follows_a_handoff_before_its_votes() {
+    let world = start_voting();
+    let mut client = world.client();
+    let paused = pause(&mut client, &increment(0, 1), &world.shards[1], "VOTE");
+    world.hand_off(1, 2, ring::Point::of(key(1).as_bytes()).slot(), 2);
+    drop(paused);
+    client.expect(["[1 1]"]);
+    assert_eq!(client.call(&read(0, 1)), "[1 1]");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn clients_that_always_have_requests_in_flight_move_and_keep_their_order() {
 
 #[test]
 fn clients_that_always_wait_for_an_exclusive_request_move_too() {
-    keep_counting_until_moved("DBSIZE");
+    keep_counting_until_moved("SCAN 0");
 }
 
 /// Each client alternates between INCR and `other`, and replaces every pair that is answered.

@@ -72,10 +72,10 @@ fn messages_share_the_commits_of_their_pipeline_at_the_shard_that_orders_them() 
         let [first, second] = [first + 1, first + 2].map(|count| count.to_string());
         client.expect([&first, "0", &first, &second, "0", &second]);
     }
-    let n_commits = |index: usize| {
-        world.shards[index].executed().iter().filter(|it| it.ends_with("COMMIT")).count()
-    };
-    assert_eq!([0, 1, 2].map(n_commits), [ROUNDS / 2, 0, 0]);
+    let n_steps = |index: usize, step| crate::batches::count(&world.shards[index], step);
+    assert_eq!([1, 2].map(|index| n_steps(index, "COMMIT")), [0, 0]);
+    assert!(n_steps(0, "COMMIT") + n_steps(0, "RUN") >= ROUNDS / 2);
+    world.until_metrics(&format!("transactions_total {}", ROUNDS / 2));
 }
 
 #[test]

@@ -43,18 +43,17 @@ fn listings_cover_all_shards_and_the_writes_of_their_request() {
 
 #[test]
 fn a_listing_follows_a_range_that_moves() {
-    let world = World::start(2);
-    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
-    let mut client = world.client();
-    client.call(&format!("MSET {near} 1 {far} 1"));
-    world.shards[1].hold(true);
-    client.send_all([format!("EVAL return(redis.call('DBSIZE')) 1 {near}")]);
-    testkit::until("the listing has begun", || {
-        world.shards[0].executed().iter().any(|step| step.ends_with("LIST"))
-    });
-    world.hand_off(1, 0, part(1, 2), 2);
-    world.shards[1].hold(false);
-    client.expect(["2"]);
+    for version in [ring::ClusterVersion::V0_5, ring::ClusterVersion::NEWEST] {
+        let world = World::start_in(version, 2, |_| {});
+        let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+        let mut client = world.client();
+        [&near, &far].iter().for_each(|key| drop(client.call(&format!("SET {key} 1"))));
+        let script = format!("EVAL return(redis.call('DBSIZE')) 1 {near}");
+        let paused = crate::batches::pause(&mut client, &script, &world.shards[1], "LIST");
+        world.hand_off(1, 0, part(1, 2), 2);
+        drop(paused);
+        client.expect(["2"]);
+    }
 }
 
 #[test]

@@ -74,16 +74,16 @@ fn a_pop_of_more_than_the_smallest_router_takes_returns_everything() {
 }
 
 #[test]
-fn an_oversized_write_is_refused_and_an_oversized_read_stays_atomic() {
+fn an_oversized_request_is_atomic_if_the_shards_can_execute_it() {
     let (world, mut client) = start(2);
     let keys = Vec::from_iter((0..2).flat_map(|shard| keys_in(part(shard, 2)).take(6)));
     let value = "x".repeat(ELEMENT_BYTES);
     let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key} {value}")));
-    let reply = client.call(&format!("MSET {}", pairs.join(" ")));
-    assert!(reply.starts_with("-ERR") && reply.contains("--split-multi-key"), "{reply}");
+    let reply = client.call(&format!("MSETNX {}", pairs.join(" ")));
+    assert!(reply.starts_with("-ERR"), "{reply}");
     assert_eq!(client.call("DBSIZE"), "0");
 
-    pairs.iter().for_each(|pair| assert_eq!(client.call(&format!("SET {pair}")), "OK"));
+    assert_eq!(client.call(&format!("MSET {}", pairs.join(" "))), "OK");
     let reply = client.call(&format!("MGET {}", keys.join(" ")));
     assert_eq!(reply.matches(&value).count(), keys.len(), "{reply:.200}");
     assert_eq!(client.call(&format!("DEL {}", keys.join(" "))), keys.len().to_string());
@@ -126,7 +126,7 @@ fn a_pipelined_deletion_does_not_run_behind_a_request_that_is_too_large() {
     fill(&mut client, "RPUSH k");
     let keys = (0..2).flat_map(|shard| keys_in(part(shard, 2)).take(6));
     let pairs = Vec::from_iter(keys.map(|key| format!("{key} {}", "x".repeat(ELEMENT_BYTES))));
-    let copy = format!("MSET {}", pairs.join(" "));
+    let copy = format!("MSETNX {}", pairs.join(" "));
     for first in [&["LPOP k 99"][..], &["LRANGE k 0 -1"], &["MULTI", "LPOP k 99", "EXEC"], &[&copy]]
     {
         let mut client = world.client();

@@ -140,7 +140,9 @@ fn plain_commands_wait_for_a_lock_but_not_for_the_shard_that_delays_its_holder()
 
 #[test]
 fn a_delayed_transaction_tries_again_if_its_locks_lapse_while_a_shard_stalls() {
-    let world = World::start_with(2, |config| config.retry_timeout = Duration::from_secs(2));
+    let world = World::start_in(ring::ClusterVersion::V0_5, 2, |config| {
+        config.retry_timeout = Duration::from_secs(2);
+    });
     let [near, far] = two_keys();
     world.shards[0].cut_at("RINGKV.TXN LOCK", Cut::Unexecuted);
     for (proxy, key) in world.shards.iter().zip(two_keys()) {
@@ -209,8 +211,9 @@ fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
     ]);
     client.expect(["OK", "QUEUED", "QUEUED", "[x OK]", "0"]);
     client.send_all(["MULTI", &read, &format!("INCR {far}"), "EXEC"]);
+    client.expect(["OK", "QUEUED", "QUEUED", "[x 2]"]);
+    client.send_all(["MULTI", &read, &format!("MSETNX {near} 3 {far} 3"), "EXEC"]);
     client.expect(["OK", "QUEUED", "QUEUED"]);
     let refused = client.reply();
     assert!(refused.starts_with('-') && refused.contains("may read at most"), "{refused}");
-    assert_eq!(client.call(&format!("GET {far}")), "1");
 }

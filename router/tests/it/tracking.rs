@@ -74,7 +74,7 @@ fn a_redirected_flush_follows_the_reply_of_a_script_that_cannot_be_tracked() {
     let [mut reader, mut listener] = redirected_clients(&world);
     // The script is slow, and its argument is too long for a transaction.
     let script = "for _ = 1, 3e7 do end return redis.call('GET', KEYS[1])";
-    reader.send_raw(Command::new(&["EVAL_RO", script, "1", "key", &"x".repeat(200_000)]).raw());
+    reader.send_raw(Command::new(&["EVAL_RO", script, "1", "key", &"x".repeat(600_000)]).raw());
     assert_eq!(listener.value(), flush());
     reader.stream().set_nonblocking(true).unwrap();
     assert!(reader.try_value().is_ok(), "the flush has overtaken the reply");
@@ -84,7 +84,7 @@ fn a_redirected_flush_follows_the_reply_of_a_script_that_cannot_be_tracked() {
 fn a_redirected_flush_is_repeated_after_the_replies_that_it_has_overtaken() {
     let world = World::start(1);
     let [mut reader, mut listener] = redirected_clients(&world);
-    reader.send_all([&format!("EVAL_RO return(1) 1 key {}", "x".repeat(200_000)), "BLPOP list 0"]);
+    reader.send_all([&format!("EVAL_RO return(1) 1 key {}", "x".repeat(600_000)), "BLPOP list 0"]);
     assert_eq!(listener.value(), flush());
     world.client().call("LPUSH list element");
     reader.expect(["1", "[list element]"]);

@@ -143,12 +143,15 @@ fn a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes() {
 fn a_router_gets_the_true_replies_of_a_unit_that_another_has_recovered() {
     let (world, mut client) = start();
     world.shards[1].cut_at("RINGKV.TXN RUN", Cut::Executed);
-    let paused = [0, 1].map(|shard| pause_next(&world.shards[shard], "RETRACT"));
+    // The receipt of the lost part stays out of reach, so that the router retracts the unit.
+    world.shards[1].hold_only(|spec| spec.id == resp::commands::Id::RingkvSettle);
+    let paused = [pause_next(&world.shards[0], "RETRACT")];
     client.send_all(increments());
     paused.iter().for_each(|(wait, _)| wait());
     let (_router, mut other) = client_of_another_router(&world);
     assert_eq!(values(&mut other), "[1 1]");
     drop(paused);
+    world.shards[1].hold(false);
     client.expect(["1", "1"]);
     assert_eq!(values(&mut client), "[1 1]");
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use resp::Value;
-use ring::{Point, RingRange};
+use ring::{ClusterVersion, Point, RingRange};
 use testkit::{Client, show};
 
 use crate::proxy::Cut;
@@ -61,14 +61,21 @@ fn the_whole_ring_is_counted_listed_and_emptied() {
 fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
     let half = RingRange::new(Point(0), Point(part(0, 2).last().0 / 2)).expect("a range");
     let later = RingRange::new(Point(u128::MAX / 4 * 3), Point::MAX).expect("a range");
-    for command in ["DBSIZE", "KEYS *", "SCAN COUNT 50", "FLUSHALL"] {
-        let world = World::start(2);
+    let commands = ["DBSIZE", "KEYS *", "SCAN COUNT 50", "FLUSHALL"];
+    let cases = [ClusterVersion::V0_5, ClusterVersion::NEWEST].map(|v| commands.map(|it| (v, it)));
+    for (version, command) in cases.into_iter().flatten() {
+        let world = World::start_in(version, 2, |_| {});
         let mut client = world.client();
         let keys = fill(&mut client);
         // Just before each shard executes its first chunk, part of its range moves to the other.
         let (first, second) = (world.shards.clone(), world.shards.clone());
-        world.shards[0].hook("RINGKV.", move || first[0].hand_off(&first[1], half, 2));
-        world.shards[1].hook("RINGKV.", move || second[1].hand_off(&second[0], later, 2));
+        let prefix = match command {
+            _ if version == ClusterVersion::V0_5 => "RINGKV.",
+            "SCAN COUNT 50" => "RINGKV.LIST",
+            _ => "RINGKV.TXN LOCK",
+        };
+        world.shards[0].hook(prefix, move || first[0].hand_off(&first[1], half, 2));
+        world.shards[1].hook(prefix, move || second[1].hand_off(&second[0], later, 2));
         match command {
             "DBSIZE" => assert_eq!(client.call(command), KEYS.to_string()),
             "FLUSHALL" => {
@@ -82,7 +89,11 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
             }
         }
         let refused: usize = world.shards.iter().map(|shard| shard.state().refusals).sum();
-        assert!(refused > 0, "{command}: no chunk hit a moving range");
+        // A refused lock does not count as a refused command.
+        assert!(
+            refused > 0 || version != ClusterVersion::V0_5,
+            "{command}: no chunk hit a moving range"
+        );
     }
 }
 
@@ -93,6 +104,10 @@ fn limits_and_failures_end_a_walk_with_a_clear_error() {
     fill(&mut client);
     let reply = client.call("KEYS *");
     assert_eq!(reply, "-ERR the matching keys are over the limit of 500 bytes; use SCAN");
+
+    let world = World::start_in(ClusterVersion::V0_5, 2, |_| {});
+    let mut client = world.client();
+    world.shards[1].change(|state| state.loses_receipts = true);
     world.shards[1].cut_at("RINGKV.FLUSH", Cut::Executed);
     let reply = client.call("FLUSHALL");
     assert!(reply.starts_with("-ERR outcome unknown: connection to kv-1"), "{reply}");
@@ -100,7 +115,7 @@ fn limits_and_failures_end_a_walk_with_a_clear_error() {
 
 #[test]
 fn a_shard_is_asked_once_for_all_its_ranges() {
-    let world = World::start(2);
+    let world = World::start_in(ClusterVersion::V0_5, 2, |_| {});
     let mut client = world.client();
     let keys = fill(&mut client);
     world.hand_off(0, 1, part(1, 8), 2);

@@ -8,11 +8,10 @@
 mod command;
 
 use std::collections::HashSet;
-use std::ops::Range;
 
 use crate::client_error::ErrorKind;
 use crate::random::Random;
-use command::{Command, KEYS, PUSHED, STRINGS, State};
+use command::{Command, KEYS, PUSHED, STRINGS, State, sorted};
 
 /// Commands per group, not counting the final reads.
 const MAX_COMMANDS: usize = 40;
@@ -25,7 +24,7 @@ const DATABASES: usize = 16;
 #[derive(Debug)]
 pub struct Call {
     group: usize,
-    parts: Range<usize>,
+    index: usize,
     /// The requests to send, in order. Only the reply to the last one is recorded.
     pub requests: Vec<Vec<String>>,
 }
@@ -58,13 +57,13 @@ pub struct KeyGroups {
 }
 
 impl KeyGroups {
-    /// Also uses lists, flushes, and commands that need transactions across shards.
+    /// Also uses lists, flushes, listings, and commands that need transactions across shards.
     #[must_use]
     pub fn with_transactions() -> Self {
         Self { has_transactions: true, ..Self::default() }
     }
 
-    /// A flush may take effect late, so a group is flushed only if it has a database to itself.
+    /// A flush may take effect late, so only a group with its own database is flushed or listed.
     const fn database(group: usize) -> usize {
         if group.is_multiple_of(2) && group / 2 < DATABASES { group / 2 } else { 0 }
     }
@@ -95,12 +94,12 @@ impl KeyGroups {
         let value = PUSHED * self.time + 1;
         let command = if !self.has_transactions {
             Command::basic(random, value)
-        } else if Self::database(group) != 0 && random.once_in(12) {
-            return self.start(group, &std::array::from_fn::<_, KEYS, _>(Command::Flush));
+        } else if Self::database(group) != 0 && random.once_in(4) {
+            Command::on_database(random, value)
         } else {
             Command::any(random, value)
         };
-        self.start(group, &[command])
+        self.start(group, command)
     }
 
     const fn keys_per_group(&self) -> usize {
@@ -115,24 +114,24 @@ impl KeyGroups {
 
     /// Starts the final read of the key with index `key`.
     pub fn final_read(&mut self, key: usize) -> Call {
-        self.start(key / self.keys_per_group(), &[Command::Get(key % self.keys_per_group())])
+        self.start(key / self.keys_per_group(), Command::Get(key % self.keys_per_group()))
     }
 
-    /// Records the call of a command, whose parts take effect one by one.
-    fn start(&mut self, group: usize, parts: &[Command]) -> Call {
+    /// Records the call of a command.
+    fn start(&mut self, group: usize, command: Command) -> Call {
         self.time += 1;
-        let first = self.groups[group].len();
-        self.groups[group].extend(parts.iter().map(|&command| Operation {
+        let index = self.groups[group].len();
+        self.groups[group].push(Operation {
             command,
             called: self.time,
             replied: u64::MAX,
             outcome: CommandOutcome::Unknown,
-        }));
-        let mut requests = parts[0].requests(&Self::names(group));
+        });
+        let mut requests = command.requests(&Self::names(group));
         if self.has_transactions {
             requests.insert(0, vec!["SELECT".to_owned(), Self::database(group).to_string()]);
         }
-        Call { group, parts: first..first + parts.len(), requests }
+        Call { group, index, requests }
     }
 
     /// Records a reply, or `None` if the connection broke. Replies are formatted as `OK`, `7`,
@@ -141,10 +140,10 @@ impl KeyGroups {
     pub fn record_reply(&mut self, call: &Call, reply: Option<&str>) -> bool {
         self.time += 1;
         let error = reply.and_then(|reply| reply.strip_prefix('-'));
+        let operation = &mut self.groups[call.group][call.index];
+        let is_listing = matches!(operation.command, Command::List | Command::ListAndSet(..));
         let outcome = match (reply, error.map(ErrorKind::from_reply)) {
             (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => CommandOutcome::Unknown,
-            // A flush that fails may be partial.
-            (_, Some(kind)) if kind.is_refusal() && call.parts.len() > 1 => CommandOutcome::Unknown,
             (_, Some(kind)) if kind.is_refusal() => CommandOutcome::Refused,
             // A cluster replies CROSSSLOT until it has finished enabling hash tags.
             _ if !self.has_transactions
@@ -152,13 +151,11 @@ impl KeyGroups {
             {
                 CommandOutcome::Refused
             }
+            (Some(reply), None) if is_listing => CommandOutcome::Reply(sorted(reply)),
             (Some(reply), _) => CommandOutcome::Reply(reply.to_owned()),
         };
-        for operation in &mut self.groups[call.group][call.parts.clone()] {
-            operation.replied = self.time;
-            operation.outcome = outcome.clone();
-        }
-        matches!(outcome, CommandOutcome::Reply(_))
+        (operation.replied, operation.outcome) = (self.time, outcome);
+        matches!(operation.outcome, CommandOutcome::Reply(_))
     }
 
     /// Checks every group, except those with a key for which `is_lost` returns true.
@@ -169,9 +166,10 @@ impl KeyGroups {
         for (group, operations) in self.groups.iter().enumerate() {
             let matters = |operation: &&Operation| match operation.outcome {
                 CommandOutcome::Refused => false,
-                CommandOutcome::Unknown => {
-                    !matches!(operation.command, Command::Get(_) | Command::GetAll)
-                }
+                CommandOutcome::Unknown => !matches!(
+                    operation.command,
+                    Command::Get(_) | Command::GetAll | Command::Count | Command::List
+                ),
                 CommandOutcome::Reply(_) => true,
             };
             let operations: Vec<&Operation> = operations.iter().filter(matters).collect();
@@ -225,7 +223,7 @@ mod tests {
         history.groups.push(Vec::new());
         for round in rounds {
             let calls: Vec<_> =
-                round.iter().map(|(command, _)| history.start(0, &[*command])).collect();
+                round.iter().map(|(command, _)| history.start(0, *command)).collect();
             for (call, (_, reply)) in calls.iter().zip(*round) {
                 history.record_reply(call, Some(*reply).filter(|reply| *reply != "?"));
             }
@@ -272,6 +270,18 @@ mod tests {
         };
         assert!(popped("[g0e 1]") && popped("[g0f 1]"));
         assert!(!popped("(nil)") && !popped("[g0e 2]"));
+    }
+
+    #[test]
+    fn a_flush_and_a_listing_take_effect_at_one_instant() {
+        use Command::{Count, Flush, List, Rename, Set, SetTwo};
+        let left = |flush, count| {
+            is_linearizable(&[&[(SetTwo(2, 3, 7), "OK"), (Flush, flush)], &[(Count, count)]])
+        };
+        assert!(left("OK", "0") && left("OK", "2") && !left("OK", "1") && !left("-TRYAGAIN", "0"));
+        let listed =
+            |keys| is_linearizable(&[&[(Set(2, 7), "OK")], &[(Rename(2, 3), "OK"), (List, keys)]]);
+        assert!(listed("[g0c]") && listed("[g0d]") && !listed("[]") && !listed("[g0d g0c]"));
     }
 
     #[test]

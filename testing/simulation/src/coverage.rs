@@ -44,8 +44,11 @@ pub(crate) enum Situation {
     RouterLostInCommit,
     /// In a calm run, a request had to wait for the keys of a dead or frozen router.
     BlockedByDeadRouter,
-    /// A router gave up on a forwarded write, because the nominee was dead, frozen or cut off.
-    NomineeLost,
+    /// A router learned the outcome of a forwarded write from the shards, because the nominee was
+    /// dead, frozen or cut off.
+    RunSettled,
+    /// A transaction with locks committed by votes.
+    TransactionVoted,
     /// A request for a contended key ran on another worker.
     ForwardedWithinRouter,
     ForwardedBetweenRouters,

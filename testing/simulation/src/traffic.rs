@@ -95,7 +95,12 @@ fn count_step(step: &Step, coverage: &Coverage) {
         Step::Retract(_) => Situation::UnitRetracted,
         Step::Query(_) => Situation::UnitQueried,
         Step::Collect => Situation::MarkerCollected,
-        Step::Forget(_) => return,
+        Step::Forget(_)
+        | Step::Vote(_)
+        | Step::Commit { .. }
+        | Step::Settle { .. }
+        | Step::Snapshot { .. }
+        | Step::List(_) => return,
     });
 }
 

@@ -10,9 +10,8 @@ use crate::violation::require;
 
 /// Routers ask a shard for its receipts for at least this long, which is half their retry timeout.
 const MIN_SETTLING_TIME: Duration = Duration::from_secs(5);
-/// The words of the errors that no receipt prevents: the loss of a nominee, and a read that may
-/// have crashed its shard.
-const EXCEPTIONS: [&str; 2] = ["contended key", "during this read"];
+/// The words of the error that no receipt prevents: that of a read that may have crashed its shard.
+const EXCEPTION: &str = "during this read";
 
 /// The errors that the clients of a run have received.
 #[derive(Default)]
@@ -34,7 +33,7 @@ impl TrueReplies {
         if ErrorKind::from_reply(&error) == ErrorKind::OutcomeUnknown
             && waited < MIN_SETTLING_TIME
             && !self.is_suspended.get()
-            && !EXCEPTIONS.iter().any(|words| error.contains(words))
+            && !error.contains(EXCEPTION)
         {
             self.violation.borrow_mut().get_or_insert_with(|| format!("after {waited:?}: {error}"));
         }

@@ -397,13 +397,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         ],
     ),
     (&[Bug::TicketSurvivesHandoff], &[Model("transaction-faults", "StrictlySerializable")]),
-    (
-        &[Bug::FlushIgnoresLocks],
-        &[
-            Model("transaction-faults", "StrictlySerializable"),
-            Simulation("transactions", "AtomicGroups"),
-        ],
-    ),
+    (&[Bug::FlushIgnoresLocks], &[Model("transaction-faults", "StrictlySerializable")]),
     (
         &[Bug::ExpiryIgnoresLocks],
         &[

@@ -9,6 +9,7 @@ use resp::commands::{
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
+use transactions::Role;
 
 use crate::limits::Limits;
 
@@ -126,6 +127,19 @@ pub fn suits_part(spec: &CommandSpec) -> bool {
         && (!spec.is_script() || matches!(spec.id, Id::Eval | Id::EvalRo))
         && !matches!(spec.id, Id::Sort | Id::SortRo | Id::Watch | Id::Object)
         && !spec.name.starts_with("ringkv.")
+}
+
+/// What a command means to the blocked clients that wait for its keys. A script has no role of its
+/// own, but each of its calls has.
+#[inline]
+pub fn role_of(spec: &CommandSpec) -> Role {
+    match spec.id {
+        Id::LPush | Id::RPush | Id::LPushX | Id::RPushX | Id::ZAdd | Id::XAdd => Role::Push,
+        // A woken client would get the same entries after these.
+        Id::XRead | Id::XAck => Role::Waiter,
+        _ if spec.is_script() => Role::Waiter,
+        _ => Role::Rival,
+    }
 }
 
 /// Whether the effect or the reply of a command may depend on the time, other than through the

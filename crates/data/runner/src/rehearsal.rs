@@ -89,6 +89,9 @@ pub enum Verdict {
     TooLarge(Reply),
     /// It has no effect, and belongs in the next batch, as do all later ones. Never the first.
     Deferred,
+    /// It has no effect, because blocked clients go first on one of its keys. Only the first
+    /// request gets this, and all others are then deferred.
+    Premature,
 }
 
 /// The results of a batch.
@@ -361,7 +364,7 @@ impl Rehearsal {
         let result =
             scripts.supervisor().check_client(context.client).and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
-        let View { misses, time, tracked, touched, .. } = view;
+        let View { misses, time, tracked, touched, is_premature, .. } = view;
         let time = result.is_ok().then_some(time);
         if result.is_err() {
             self.staging.roll_back(start);
@@ -374,6 +377,10 @@ impl Rehearsal {
                 None
             }
             Err(_) if index > self.n_settled || !misses.is_empty() => None,
+            Err(_) if is_premature => {
+                self.n_active = self.n_settled.max(1);
+                (self.n_settled == 0).then_some(Verdict::Premature)
+            }
             Err(error @ CommandError::TooLarge(_)) => self.overflow(error),
             Err(error) => {
                 scripts.supervisor().record_abort(

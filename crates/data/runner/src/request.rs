@@ -227,6 +227,11 @@ impl Request {
         matches!(self.body, Body::Attempt(Mode::First, _)) && self.calls().all(|it| is_pop(it.spec))
     }
 
+    /// Whether this is the attempt of a blocked client that has been woken.
+    pub const fn is_woken(&self) -> bool {
+        matches!(self.body, Body::Attempt(Mode::Retry, _))
+    }
+
     /// Whether its context and its body are all that another router needs in order to run it.
     pub fn is_self_contained(&self) -> bool {
         !(self.spans_databases() || self.context.is_tracked && self.has_script())

@@ -50,8 +50,8 @@ struct Run<'a, B> {
     database: u8,
     limits: Limits,
     read_only: bool,
-    /// What is left of the short limit, if the script has a penalty.
-    short_limit: Option<Duration>,
+    /// The time that is left if the script has a penalty or is on trial.
+    own_limit: Duration,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
     /// The text of the latest [`CommandError::Refused`].
@@ -145,6 +145,8 @@ impl Scripts {
             self.supervisor.start_script(*backend.context(), source, &self.interpreter.progress)?;
         let short_limit = script.short_limit.filter(|limit| *limit < max_time);
         let short_limit = short_limit.map(|limit| limit.saturating_sub(self.used));
+        let trial_limit = self.trial_limit.unwrap_or(Duration::MAX);
+        let own_limit = short_limit.unwrap_or(Duration::MAX).min(trial_limit);
         let heap_bytes = limits.max_script_bytes();
         // A reply exists beside the heap, whether it is converted to Lua values or from them.
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
@@ -155,13 +157,12 @@ impl Scripts {
             declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, allows_prefix: false, ..limits },
             read_only,
-            short_limit,
+            own_limit,
             aborted: None,
             refusal: None,
         };
-        let trial_limit = self.trial_limit.unwrap_or(Duration::MAX);
         let outcome = self.interpreter.with(|interpreter| {
-            interpreter.set_time_limit(short_limit.unwrap_or(max_time).min(trial_limit));
+            interpreter.set_time_limit(own_limit.min(max_time));
             interpreter.set_memory_limit(heap_bytes);
             if let Some(seed) = run.backend.script_seed() {
                 interpreter.seed(seed);
@@ -219,8 +220,7 @@ fn is_read_only(spec: &CommandSpec, no_writes: Option<bool>) -> Result<bool, &'s
 
 impl<B: Backend> Host for Run<'_, B> {
     fn time_limit(&self) -> Option<Duration> {
-        let max_time = self.backend.max_time();
-        Some(self.short_limit.map_or(max_time, |limit| limit.min(max_time)))
+        Some(self.own_limit.min(self.backend.max_time()))
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily, Engine, LazyValue, RawScan};
+use engine::{Change, ColumnFamily, Engine, LazyValue, RawScan, Snapshot};
 use parking_lot::{RwLock, RwLockReadGuard};
 use ring::{DatabaseSet, Point, RingRange};
 
@@ -69,19 +69,10 @@ impl DatabaseIndexes {
         after: Option<&RecordKey>,
     ) -> Option<IndexScan<'_>> {
         let guard = Some(self.complete.read()).filter(|set| set.contains(database))?;
-        let end = match range.last().next() {
-            Some(end) => entry_key(database, &end.to_be_bytes()),
-            None => entry_key(database + 1, &[]),
-        };
-        let start = entry_key(database, &range.start().to_be_bytes());
-        let after = after.map(|key| entry_key(database, split(key).0)).filter(|key| *key >= start);
-        let entries: RawScan<LazyValue> = if after.as_ref().is_some_and(|after| *after >= end) {
-            Box::new(std::iter::empty())
-        } else {
-            let from = after.as_deref().map_or(Bound::Included(&start[..]), Bound::Excluded);
-            self.engine.scan_lazy(ColumnFamily::Meta, from, Bound::Excluded(&end))
-        };
-        Some(IndexScan { entries, _guard: guard })
+        let entries = scan_entries(database, range, after, |from, to| {
+            self.engine.scan_lazy(ColumnFamily::Meta, from, to)
+        });
+        Some(IndexScan { entries, _guard: Some(guard) })
     }
 
     /// Iterates over the raw entries that follow the entry `after`, in unmaintained indexes.
@@ -104,7 +95,47 @@ impl DatabaseIndexes {
 /// entry has the header [`RecordHeader::REMOVED`], and may lack the end of its key.
 pub(super) struct IndexScan<'a> {
     entries: RawScan<LazyValue>,
-    _guard: RwLockReadGuard<'a, DatabaseSet>,
+    _guard: Option<RwLockReadGuard<'a, DatabaseSet>>,
+}
+
+/// The databases whose index is complete in a snapshot. If that cannot be read, there are none.
+pub(super) fn complete_in(snapshot: &dyn Snapshot) -> DatabaseSet {
+    let only = Bound::Included(COMPLETE_KEY);
+    let stored = snapshot.scan(ColumnFamily::Meta, only, only).next().and_then(|it| it.ok()?.1);
+    let bits = stored.and_then(|bits| bits[..].try_into().ok());
+    DatabaseSet::from_bits(bits.map_or(0, u16::from_be_bytes))
+}
+
+/// Like [`DatabaseIndexes::scan`], for an index that is [complete](complete_in) in a snapshot.
+pub(super) fn scan_in(
+    snapshot: &dyn Snapshot,
+    database: u8,
+    range: RingRange,
+    after: Option<&RecordKey>,
+) -> IndexScan<'static> {
+    let entries = scan_entries(database, range, after, |from, to| {
+        snapshot.scan_lazy(ColumnFamily::Meta, from, to)
+    });
+    IndexScan { entries, _guard: None }
+}
+
+fn scan_entries(
+    database: u8,
+    range: RingRange,
+    after: Option<&RecordKey>,
+    scan: impl FnOnce(Bound<&[u8]>, Bound<&[u8]>) -> RawScan<LazyValue>,
+) -> RawScan<LazyValue> {
+    let end = match range.last().next() {
+        Some(end) => entry_key(database, &end.to_be_bytes()),
+        None => entry_key(database + 1, &[]),
+    };
+    let start = entry_key(database, &range.start().to_be_bytes());
+    let after = after.map(|key| entry_key(database, split(key).0)).filter(|key| *key >= start);
+    if after.as_ref().is_some_and(|after| *after >= end) {
+        return Box::new(std::iter::empty());
+    }
+    let from = after.as_deref().map_or(Bound::Included(&start[..]), Bound::Excluded);
+    scan(from, Bound::Excluded(&end))
 }
 
 impl Iterator for IndexScan<'_> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
+use engine::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Summary};
 
 use super::database_index::{DatabaseIndexes, put_entry, remove_entry};
 use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
@@ -119,20 +119,7 @@ impl Records {
     {
         let headers =
             self.has_headers().then(|| self.engine.scan_lazy(ColumnFamily::Headers, from, to));
-        let mut headers = headers.map(Iterator::peekable);
-        self.engine.scan_lazy(ColumnFamily::Records, from, to).map(move |entry| {
-            let (key, record) = entry?;
-            let mut separate_header = None;
-            while let Some(headers) = &mut headers
-                && let Some(header) = headers.next_if(|it| !matches!(it, Ok((at, _)) if *at > key))
-            {
-                let (at, header) = header?;
-                separate_header = header.filter(|_| at == key).map(LazyValue::load).transpose()?;
-            }
-            let key = RecordKey::from_raw(key)
-                .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
-            Ok((key, record.map(|record| LazyRecord { record, separate_header })))
-        })
+        join(self.engine.scan_lazy(ColumnFamily::Records, from, to), headers)
     }
 
     /// Reads the value of a scanned record. Returns the encoded record with its newest header.
@@ -232,6 +219,27 @@ impl Records {
     fn may_have_header(&self, key: &[u8]) -> bool {
         self.engine.get(ColumnFamily::Headers, key).map_or(true, |header| header.is_some())
     }
+}
+
+/// Combines a scan of records with one of their separate headers.
+pub(super) fn join(
+    records: RawScan<LazyValue>,
+    headers: Option<RawScan<LazyValue>>,
+) -> impl Iterator<Item = Result<(RecordKey, Option<LazyRecord>), StoreError>> + Send {
+    let mut headers = headers.map(Iterator::peekable);
+    records.map(move |entry| {
+        let (key, record) = entry?;
+        let mut separate_header = None;
+        while let Some(headers) = &mut headers
+            && let Some(header) = headers.next_if(|it| !matches!(it, Ok((at, _)) if *at > key))
+        {
+            let (at, header) = header?;
+            separate_header = header.filter(|_| at == key).map(LazyValue::load).transpose()?;
+        }
+        let key = RecordKey::from_raw(key)
+            .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
+        Ok((key, record.map(|record| LazyRecord { record, separate_header })))
+    })
 }
 
 /// Decodes a record without copying its value. The separate header applies if it is newer.

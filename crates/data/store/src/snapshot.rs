@@ -8,10 +8,11 @@ use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use engine::{ColumnFamily, LazyValue, RawScan, StoreError};
-use ring::{Point, RingRange};
+use ring::{DatabaseSet, Point, RingRange};
 
+use super::database_index::{complete_in, scan_in};
 use super::record::{Record, RecordKey, key_range};
-use super::records::decode;
+use super::records::{ScannedHeader, decode, join};
 use super::{Flushes, MetaKey, RecordHeader};
 
 /// A read-only view of the records that were committed when it was taken, without flushed ones.
@@ -23,6 +24,7 @@ pub struct Snapshot {
     /// Read on first use, because taking a snapshot must not wait for the disk.
     flushes: OnceLock<Arc<Flushes>>,
     overlay: OnceLock<BTreeMap<RecordKey, Option<Record>>>,
+    indexed: OnceLock<DatabaseSet>,
 }
 
 /// A key and its record, or `None` if the record was removed.
@@ -31,7 +33,8 @@ type Entry = (RecordKey, Option<Record>);
 impl Snapshot {
     /// Interprets the snapshot of a store's engine.
     pub fn new(snapshot: Box<dyn engine::Snapshot>) -> Self {
-        Self { engine: snapshot, flushes: OnceLock::new(), overlay: OnceLock::new() }
+        let (flushes, overlay, indexed) = Default::default();
+        Self { engine: snapshot, flushes, overlay, indexed }
     }
 
     /// Replaces or removes these records, regardless of flushes. Only the first call has an effect.
@@ -39,7 +42,8 @@ impl Snapshot {
         self.overlay.get_or_init(|| records);
     }
 
-    fn flushes(&self) -> Result<&Arc<Flushes>, StoreError> {
+    /// The range tombstones at the time of the snapshot.
+    pub fn flushes(&self) -> Result<&Arc<Flushes>, StoreError> {
         if let Some(flushes) = self.flushes.get() {
             return Ok(flushes);
         }
@@ -83,6 +87,31 @@ impl Snapshot {
                 Some(Ok((key.clone(), record.clone())))
             })
         })
+    }
+
+    /// Like [`Store::scan_scope`](super::Store::scan_scope), so it includes flushed records. It
+    /// ignores the overlay.
+    pub fn scan_database(
+        &self,
+        database: u8,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>>> {
+        if self.indexed.get_or_init(|| complete_in(&*self.engine)).contains(database) {
+            let unreadable = || StoreError::Corrupt("unreadable header of a record".into());
+            let entries = scan_in(&*self.engine, database, range, after);
+            return Box::new(
+                entries.map(move |it| it.map(|(key, header)| (key, header.ok_or_else(unreadable)))),
+            );
+        }
+        let Some((from, to)) = key_range(range, after) else { return Box::new(iter::empty()) };
+        let [from, to] = [from.as_ref(), to.as_ref()].map(|it| it.map(|key| &key.as_bytes()[..]));
+        let [records, headers] = [ColumnFamily::Records, ColumnFamily::Headers]
+            .map(|cf| self.engine.scan_lazy(cf, from, to));
+        Box::new(join(records, Some(headers)).map(|entry| {
+            let (key, record) = entry?;
+            Ok((key, record.map_or(Ok(RecordHeader::REMOVED), |record| record.header())))
+        }))
     }
 
     fn scan_stored(

@@ -40,6 +40,8 @@ pub enum CommitOutcome<E> {
     Committed,
     /// Nothing has changed, and another attempt may succeed.
     Conflict,
+    /// Nothing has changed, because the origin of a forwarded request has given up on it.
+    Fenced,
     /// Nothing has changed, because a step failed with this error.
     Failed(E),
     /// The attempt may have committed, and must not be repeated.
@@ -247,6 +249,7 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
                 self.holders.clear();
                 self.conclude(CommitOutcome::Conflict)
             }
+            Some(Ok(Response::Fenced)) => self.conclude(CommitOutcome::Fenced),
             Some(Err(Failure::Refused(error))) => self.conclude(CommitOutcome::Failed(error)),
             // Without intents there is no decision to ask for.
             _ if self.slots.is_empty() => self.conclude(unknown()),

@@ -9,6 +9,7 @@
 //! returns the latest stamp, and so grants a [`LEASE`] without comparing two clocks.
 
 mod ledger;
+mod receipts;
 
 use std::time::Duration;
 
@@ -20,11 +21,13 @@ use router_protocol::RequestContext;
 use crate::nominations::Nomination;
 
 pub use ledger::{Ledger, MAX_REPLY_BYTES, RETENTION, Reaction, RunId};
+pub use receipts::{Content, Progress, Receipt, Receipts, UnitShare, receipt_numbers};
 
 /// A run may begin to commit until this long after the latest stamp in its calls. A nominee that
 /// was frozen therefore drops the requests on which their origin has given up.
 pub const LEASE: Duration = Duration::from_secs(3);
-/// An origin gives up on a run after this long without an answer. The outcome is then unknown.
+/// An origin that gets neither an answer nor the [`Receipts`] waits for at least this long. The
+/// outcome is then unknown.
 pub const MAX_SILENCE: Duration = Duration::from_secs(4);
 
 /// What one worker sends to another.
@@ -81,6 +84,8 @@ pub struct Run {
     pub requests: Vec<Forwarded>,
     /// The texts of their scripts, if the nominee has lacked any.
     pub scripts: Vec<Bytes>,
+    /// Set from cluster version 0.6, if the nominee is in another router.
+    pub receipts: Option<Receipts>,
 }
 
 /// A request whose permissions its origin has checked.

@@ -28,8 +28,9 @@ pub use locks::{
     Admission, LOCK_BYTES, MAX_RESERVATION, POLL_INTERVAL, RENEW_INTERVAL, TICKET_LIFETIME, Wake,
 };
 pub use message::{
-    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, MAX_LISTED_BYTES,
-    Origins, Outcome, Priority, PubSubCommand, Request, Response, Ticket, TransactionId, Write,
+    Access, DatabaseLock, Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode,
+    LockOptions, MAX_LISTED_BYTES, Origins, Outcome, Precedence, Priority, PubSubCommand, Request,
+    Response, Role, Ticket, TransactionId, Write,
 };
 pub use nominations::{
     Candidate, MAX_CONTENDED_KEYS, MAX_NOMINATIONS, NOMINATION_LIFETIME, Nomination, Nominee,

@@ -10,6 +10,7 @@
 //! same point would merely share a lock.
 
 mod claim;
+mod databases;
 mod parts;
 
 use std::collections::hash_map::Entry;
@@ -24,6 +25,8 @@ use ring::{DatabaseSet, Point};
 
 use crate::message::{Lock, LockMode, Ticket, TransactionId};
 use claim::{Claim, Rank, must_wait};
+use databases::Databases;
+pub(crate) use databases::Demand;
 
 /// How long a ticket lasts after the attempt's latest [`Lock`].
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3);
@@ -78,6 +81,8 @@ pub(crate) struct LockOwner<W> {
     /// When the first of the keys that others can read expires, in Unix milliseconds.
     pub(crate) first_expiry_ms: u64,
     awaited: Locks,
+    /// That of its latest request.
+    demand: Demand,
     /// The connection of the attempt's latest request.
     pub(crate) connection: W,
     /// Whom to wake, if the attempt is queued and has not been woken.
@@ -86,7 +91,7 @@ pub(crate) struct LockOwner<W> {
 }
 
 impl<W> LockOwner<W> {
-    const fn new(rank: Rank, mode: LockMode, connection: W) -> Self {
+    fn new(rank: Rank, mode: LockMode, connection: W) -> Self {
         Self {
             rank,
             mode,
@@ -96,6 +101,7 @@ impl<W> LockOwner<W> {
             fetched_batch: 0,
             first_expiry_ms: u64::MAX,
             awaited: Vec::new(),
+            demand: Demand::default(),
             connection,
             waiter: None,
             expires_at: Duration::ZERO,
@@ -107,6 +113,7 @@ impl<W> LockOwner<W> {
 pub(crate) struct LockTable<W> {
     /// No list is empty. The map is never iterated, because its order is random.
     keys: HashMap<Point, Vec<Claim<W>>>,
+    databases: Databases<W>,
     attempts: BTreeMap<TransactionId, LockOwner<W>>,
     /// The number of keys that the attempts hold or await.
     n_locks: usize,
@@ -119,10 +126,11 @@ pub(crate) struct LockTable<W> {
     sweep_at: Option<Duration>,
 }
 
-impl<W: Copy + Eq> LockTable<W> {
+impl<W: Copy + Ord> LockTable<W> {
     pub(crate) fn new() -> Self {
         Self {
             keys: HashMap::default(),
+            databases: Databases::new(),
             attempts: BTreeMap::new(),
             n_locks: 0,
             changed: Vec::new(),
@@ -134,7 +142,7 @@ impl<W: Copy + Eq> LockTable<W> {
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+        self.keys.is_empty() && self.databases.is_empty()
     }
 
     pub(crate) fn n_attempts(&self) -> usize {
@@ -215,6 +223,7 @@ impl<W: Copy + Eq> LockTable<W> {
         attempt.connection = waiter;
         let has_waited = !attempt.awaited.is_empty();
         self.leave_queues(&mut attempt);
+        attempt.demand = Demand { access: lock.access(), lock: lock.database_lock() };
         let obstacle = self.obstacle(&attempt, &points);
         let is_queued = obstacle.is_some();
         let is_stale = lock.ticket.is_some() && lock.ticket != attempt.ticket;
@@ -245,12 +254,16 @@ impl<W: Copy + Eq> LockTable<W> {
         for &(point, mode) in &points {
             self.add(point, Claim::Awaited { rank: attempt.rank, mode });
         }
+        self.await_databases(attempt.rank, attempt.demand);
         attempt.awaited = points;
         attempt.waiter = Some(attempt.connection);
     }
 
     /// The first of `points` for which the attempt must wait.
     fn obstacle(&self, attempt: &LockOwner<W>, points: &Locks) -> Option<Point> {
+        if self.must_wait_for_databases(attempt.rank, attempt.demand) {
+            return Some(points.first().map_or(Point::MIN, |(point, _)| *point));
+        }
         points.iter().find_map(|&(point, mode)| {
             must_wait(self.claims(point), attempt.rank, mode).then_some(point)
         })
@@ -278,6 +291,8 @@ impl<W: Copy + Eq> LockTable<W> {
 
     fn grant(&mut self, attempt: &mut LockOwner<W>, points: Locks) {
         let rank = attempt.rank;
+        self.grant_databases(rank, attempt.demand);
+        attempt.databases = attempt.databases | attempt.demand.access.databases;
         for &(point, mode) in &points {
             self.wound(rank, point, mode);
             self.add(point, Claim::Held { rank, mode, fetched_at_ms: None });
@@ -304,6 +319,7 @@ impl<W: Copy + Eq> LockTable<W> {
     fn leave_queues(&mut self, attempt: &mut LockOwner<W>) {
         let id = attempt.rank.id;
         attempt.waiter = None;
+        self.leave_database_queue(id);
         self.n_locks -= attempt.awaited.len();
         for (point, _) in mem::take(&mut attempt.awaited) {
             let n_removed = self.remove(
@@ -318,6 +334,7 @@ impl<W: Copy + Eq> LockTable<W> {
         let id = attempt.rank.id;
         self.wakes.extend(attempt.waiter.map(|waiter| (waiter, Wake::Attempt(id))));
         self.leave_queues(&mut attempt);
+        self.release_databases(id);
         self.n_locks -= attempt.held.len();
         let is_own = |claim: &Claim<W>| claim.is_held_by(id, LockMode::Soft);
         let n_removed: usize =
@@ -377,7 +394,7 @@ impl<W: Copy + Eq> LockTable<W> {
 
     #[inline]
     pub(crate) fn needs_poll(&self) -> bool {
-        !self.changed.is_empty() || !self.wakes.is_empty()
+        !self.changed.is_empty() || !self.wakes.is_empty() || self.databases.has_changed
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
@@ -387,7 +404,7 @@ impl<W: Copy + Eq> LockTable<W> {
 
     pub(crate) fn poll(&mut self, now: Duration) -> Vec<(W, Wake)> {
         self.expire(now);
-        let mut queued = BTreeSet::new();
+        let mut queued = self.take_unblocked();
         for point in self.changed.drain(..) {
             let Some(claims) = self.keys.get_mut(&point) else { continue };
             let is_readable = !claims.iter().any(Claim::blocks_reads);

@@ -5,7 +5,7 @@ use commands::{Change, Entry, Growth, Value};
 use resp::Command;
 pub use resp::commands::Extent;
 use resp::redis::{EventClasses, ScanOptions};
-use ring::{Point, RingRange};
+use ring::{DatabaseSet, Point, RingRange};
 use router_protocol::RequestContext;
 use store::{RecordHeader, RecordKey};
 
@@ -40,6 +40,71 @@ pub enum LockMode {
     Shared,
     /// Everyone else.
     Exclusive,
+}
+
+/// How a request uses the keys of some databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    /// The databases of its keys.
+    pub databases: DatabaseSet,
+    /// Whether it may write any of those keys.
+    pub writes: bool,
+}
+
+/// A lock on all the keys that a shard has in some databases, including those that are missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatabaseLock {
+    /// Which databases.
+    pub databases: DatabaseSet,
+    /// Whether it excludes readers as well as writers.
+    pub is_exclusive: bool,
+}
+
+impl DatabaseLock {
+    pub(crate) fn excludes(self, access: Access) -> bool {
+        (self.is_exclusive || access.writes) && !(self.databases & access.databases).is_empty()
+    }
+
+    pub(crate) const fn access(self) -> Access {
+        Access { databases: self.databases, writes: self.is_exclusive }
+    }
+}
+
+/// How a key stands with the blocked clients that wait for it (ADR 84).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precedence {
+    /// A write may wake some.
+    Waiting,
+    /// Some have been woken. Only pushes may pass them.
+    Woken,
+    /// Pushes wait too, because other commands have waited for long.
+    Draining,
+    /// All have had their turn, and only pushes still wait.
+    Yielding,
+}
+
+/// What a command means to the blocked clients that wait for one of its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It is the attempt of such a client, or cannot take anything from one.
+    Waiter,
+    /// It only adds elements.
+    Push,
+    /// It may see or remove what they should get.
+    Rival,
+}
+
+impl Precedence {
+    /// Whether a command may run now.
+    pub fn admits(self, role: Role) -> bool {
+        let waits = match self {
+            Self::Waiting => false,
+            Self::Woken => role == Role::Rival,
+            Self::Draining => role != Role::Waiter,
+            Self::Yielding => role == Role::Push,
+        };
+        !waits || planted::is(planted::Bug::CommandsPassWaiters)
+    }
 }
 
 /// A pub/sub command or an encoded keyspace event, with the context of the request that has caused
@@ -107,6 +172,12 @@ pub struct LockOptions {
     /// Whether locking a key does not count as an access for eviction. It is sent only from cluster
     /// version 0.6.
     pub is_no_touch: bool,
+    /// Whether a request has been waiting for woken clients, so that pushes must not pass it
+    /// forever. It is sent only from cluster version 0.6.
+    pub is_delayed: bool,
+    /// A lock on whole databases, and the ranges that the shard must serve for as long as that is
+    /// held. It needs cluster version 0.6.
+    pub databases: Option<(DatabaseLock, Vec<RingRange>)>,
 }
 
 impl Lock {
@@ -115,6 +186,19 @@ impl Lock {
     pub fn mode_of(&self, point: Point) -> LockMode {
         let is_shared = self.options.shared.binary_search(&point).is_ok();
         if is_shared { self.mode.min(LockMode::Shared) } else { self.mode }
+    }
+
+    /// The lock that it wants on whole databases.
+    pub fn database_lock(&self) -> Option<DatabaseLock> {
+        self.options.databases.as_ref().map(|(lock, _)| *lock)
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        let keys = self.keys.iter().map(|(key, _)| key).chain(&self.watched);
+        Access {
+            databases: keys.filter_map(RecordKey::database).collect(),
+            writes: self.points().any(|point| self.mode_of(point) == LockMode::Exclusive),
+        }
     }
 
     /// The points of the keys to lock, which may repeat.
@@ -181,7 +265,8 @@ impl Filter {
     }
 }
 
-/// Lists keys without locking them. The shard stops after a few milliseconds, or at an intent.
+/// Lists keys, which only a [`DatabaseLock`] keeps from changing. The shard stops after a few
+/// milliseconds, or at an intent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct List {
     /// Which keys.
@@ -327,6 +412,15 @@ pub(crate) fn slot_of(point: Point) -> Point {
 pub enum Response {
     /// The keys are locked.
     Granted(Grant),
+    /// The same, and other clients must hear of writes to some of them.
+    Awaited {
+        /// The keys for which blocked clients wait. They may repeat.
+        keys: Vec<(Point, Precedence)>,
+        /// Whether a client caches one of the keys, so that replies must follow its invalidation.
+        is_tracked: bool,
+        /// As in [`Self::Granted`].
+        grant: Grant,
+    },
     /// Some keys were listed.
     Listed(Listed),
     /// The key at this point is taken or, without a point, a 0.3 shard is being backed up. The
@@ -344,4 +438,9 @@ pub enum Response {
     Undecided,
     /// The answer to a step of a unit.
     Unit(crate::unit_answers::Answer),
+    /// The step has had no effect, because the origin of a forwarded request has given up on it.
+    Fenced,
+    /// The encoded settlement of a session of forwarded requests, or `None` while an undecided vote
+    /// has some of its receipts.
+    Settled(Option<Bytes>),
 }

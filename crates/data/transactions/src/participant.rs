@@ -13,8 +13,8 @@ use store::TransactionRecordKind::{Decision, Intent};
 use store::{RecordKey, TransactionRecord};
 
 use crate::effects::{Effects, StepError};
-use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake, exclusive};
-use crate::message::{Lock, LockMode, Priority, Ticket, TransactionId, Write, slot_of};
+use crate::locks::{Admission, Demand, LOCK_BYTES, LockTable, Wake, exclusive};
+use crate::message::{Access, Lock, LockMode, Priority, Ticket, TransactionId, Write, slot_of};
 use crate::nominations::{Candidate, Contention, MAX_NOMINATIONS, Nomination, WorkerId};
 use crate::records::{ABANDONED_AFTER, Abandoned, Index, Owner, Stored};
 use crate::units::votes::Votes;
@@ -65,7 +65,7 @@ pub struct Participant<W> {
     candidates: Vec<(W, WorkerId)>,
 }
 
-impl<W: Copy + Eq> Participant<W> {
+impl<W: Copy + Ord> Participant<W> {
     /// Starts without any records. [Load](Self::load) those of a range before serving it.
     pub fn new(limits: Limits) -> Self {
         let contention = Contention::default();
@@ -100,6 +100,29 @@ impl<W: Copy + Eq> Participant<W> {
     /// Whether a [locked](Self::is_locked) key may still be read, because its locks are shared.
     pub fn allows_reads(&self, point: Point) -> bool {
         !self.locks.blocks_reads(point) && !self.index.is_closed(point)
+    }
+
+    /// Whether a lock on the whole `database` keeps a plain command from running.
+    #[inline]
+    pub fn locks_database(&self, database: Option<u8>, writes: bool) -> bool {
+        !self.locks.is_empty()
+            && self.locks.excludes(Access { databases: database.into_iter().collect(), writes })
+    }
+
+    /// Whether anyone holds a lock on a whole database.
+    pub fn has_database_lock(&self) -> bool {
+        self.locks.excludes(Access { databases: DatabaseSet::ALL, writes: true })
+    }
+
+    /// Notes that a plain command was refused for another reason than a lock on its key. `waiter`
+    /// is woken when a lock on a database ends, or by [`Self::wake_set_aside`].
+    pub fn set_aside(&mut self, point: Point, waiter: W) {
+        self.locks.set_aside(point, waiter);
+    }
+
+    /// Wakes the commands that were [set aside](Self::set_aside) for a key.
+    pub fn wake_set_aside(&mut self, point: Point) {
+        self.locks.wake_set_aside(point);
     }
 
     /// Notes that a plain command was refused. Once the key is free, `waiter` is woken, and no
@@ -215,13 +238,6 @@ impl<W: Copy + Eq> Participant<W> {
         self.locks.fetched_at_ms(id, point, now_ms)
     }
 
-    /// Notes the databases of the keys that an attempt has been granted.
-    pub fn note_databases(&mut self, id: TransactionId, databases: DatabaseSet) {
-        if let Some(attempt) = self.locks.attempt(id) {
-            attempt.databases = attempt.databases | databases;
-        }
-    }
-
     /// Notes what a grant has revealed: writes of `batch`, and live keys under soft or shared locks
     /// of which the first expires at `expiry_ms`. Others can see that, so it ends the ticket.
     pub fn note_fetched(&mut self, id: TransactionId, batch: u64, expiry_ms: Option<u64>) {
@@ -257,6 +273,7 @@ impl<W: Copy + Eq> Participant<W> {
         for (key, _) in stored.writes() {
             self.locks.remove_stored(TransactionId(record.id), key.point());
         }
+        self.locks.unstore_databases(TransactionId(record.id), demand_of(&stored));
         Some(stored)
     }
 
@@ -278,6 +295,7 @@ impl<W: Copy + Eq> Participant<W> {
         for (key, _) in stored.writes() {
             self.locks.add_stored(TransactionId(record.id), key.point(), LockMode::Exclusive);
         }
+        self.locks.store_databases(TransactionId(record.id), demand_of(stored));
         true
     }
 
@@ -293,6 +311,13 @@ impl<W: Copy + Eq> Participant<W> {
     pub fn revoke(&mut self, covers: impl Fn(Point) -> bool) {
         if !planted::is(Bug::TicketSurvivesHandoff) {
             self.locks.revoke(covers);
+        }
+    }
+
+    /// Ends the attempts that hold whole databases. Call it when any range freezes or closes.
+    pub fn revoke_databases(&mut self) {
+        if !planted::is(Bug::DatabaseLockSurvivesHandoff) {
+            self.locks.revoke_databases();
         }
     }
 
@@ -390,6 +415,11 @@ impl<W: Copy + Eq> Participant<W> {
             damaged_records: self.index.damaged.len(),
         }
     }
+}
+
+fn demand_of(stored: &Stored) -> Demand {
+    let databases = stored.writes().iter().filter_map(|(key, _)| key.database()).collect();
+    Demand { access: Access { databases, writes: true }, lock: None }
 }
 
 fn intent(id: TransactionId, slot: Point) -> TransactionRecord {

@@ -103,7 +103,7 @@ pub(crate) struct Index<W> {
     next_reported: u64,
 }
 
-impl<W: Copy + Eq> Index<W> {
+impl<W: Copy + Ord> Index<W> {
     pub(crate) const fn new() -> Self {
         Self { readable: BTreeMap::new(), damaged: Vec::new(), n_bytes: 0, next_reported: 0 }
     }

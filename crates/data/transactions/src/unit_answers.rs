@@ -48,6 +48,8 @@ pub enum Answer {
         now_ms: u64,
         /// One for each command.
         results: Vec<Executed>,
+        /// Whether FINISH will send messages or invalidations, for which the replies wait.
+        has_listeners: bool,
     },
     /// The part will never vote.
     Declined {
@@ -61,7 +63,7 @@ pub enum Answer {
 }
 
 enum_codec!(Answer {
-    0 => Voted { now_ms, results },
+    0 => Voted { now_ms, results, has_listeners },
     1 => Declined { now_ms, reason },
     2 => Stands(standing),
 });

@@ -9,18 +9,21 @@ pub(crate) mod votes;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commands::Growth;
 use ring::{ClusterVersion, DatabaseSet};
 use router_protocol::RequestContext;
+use store::RecordKey;
 
 use crate::codec::{self, Codec, Sink, enum_codec, frame, struct_codec};
-use crate::message::{Outcome, Priority, TransactionId};
+use crate::forwarding::Receipt;
+use crate::message::{List, Outcome, Priority, Request, Ticket, TransactionId, Write};
 use crate::nominations::Candidate;
 
 pub use crate::unit_answers::{Answer, Decline, Executed, Standing};
 pub use tally::{Tally, Verdict, recovered_outcome};
-pub use votes::{MARKER_LIFETIME, Report, Vote};
+pub use votes::{Flush, MARKER_LIFETIME, Report, Vote};
 
-/// The most shards in a unit. Each vote lists all of them.
+/// The most shards in a unit that has another way to commit. Each vote lists all of them.
 pub const MAX_MEMBERS: usize = 32;
 /// The time from the sending of a unit to its deadline. It is within the margin of a forwarded
 /// request's lease.
@@ -78,9 +81,31 @@ pub struct Part {
     pub max_reply_bytes: usize,
     /// What to execute, in order.
     pub commands: Vec<Commands>,
+    /// Those of the forwarded requests among the commands.
+    pub receipts: Vec<Receipt>,
+    /// If the unit holds a lock on the whole database, its ticket. The part then takes no other
+    /// locks, runs at the time `deadline_ms`, and delays its recovery by `patience`.
+    pub ticket: Option<Ticket>,
 }
 
-/// A request about a unit.
+/// What an attempt that holds all its locks writes on one shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ballot {
+    /// All shards on which the attempt writes.
+    pub roster: Roster,
+    /// The ticket, which the vote consumes.
+    pub ticket: Ticket,
+    /// The writes to the locked keys.
+    pub writes: Vec<(RecordKey, Write)>,
+    /// What they add to the disk.
+    pub growth: Growth,
+    /// A flush, which needs an exclusive lock on its databases.
+    pub flush: Option<Flush>,
+    /// Those of the attempt's forwarded requests.
+    pub receipts: Vec<Receipt>,
+}
+
+/// A step that needs cluster version 0.6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Locks the keys of a part, executes it on a staging area, and votes.
@@ -102,6 +127,31 @@ pub enum Step {
     Query(u64),
     /// Drops a marker after recovery, unless the unit's own router may still ask about it.
     Collect,
+    /// Votes for writes that a router has computed.
+    Vote(Ballot),
+    /// A [`Request::Commit`] that also stores receipts.
+    Commit {
+        /// Those of the attempt's forwarded requests.
+        receipts: Vec<Receipt>,
+        /// The commit.
+        request: Request,
+    },
+    /// Keeps the forwarded requests of a session from committing, and returns their receipts.
+    Settle {
+        /// See [`Receipts::session`](crate::forwarding::Receipts::session).
+        session: u64,
+        /// The lowest number that is of interest.
+        from: u64,
+    },
+    /// Trades the lock on a database for a snapshot, which lasts until the attempt is finished.
+    Snapshot {
+        /// The ticket, which this step consumes.
+        ticket: Ticket,
+        /// The Unix time in milliseconds at which to judge expiry.
+        at_ms: u64,
+    },
+    /// Lists keys in the attempt's snapshot.
+    List(List),
 }
 
 impl Step {
@@ -125,10 +175,16 @@ enum_codec!(Step {
     19 => Retract(session),
     20 => Query(session),
     21 => Collect,
+    22 => Vote(ballot),
+    23 => Commit { receipts, request },
+    24 => Settle { session, from },
+    25 => Snapshot { ticket, at_ms },
+    26 => List(list),
 });
 struct_codec!(Member { incarnation, session });
 struct_codec!(Roster { ring_epoch, members });
 struct_codec!(Commands { context, frames });
+struct_codec!(Ballot { roster, ticket, writes, growth, flush, receipts });
 struct_codec!(Part {
     roster,
     priority,
@@ -139,5 +195,7 @@ struct_codec!(Part {
     yields,
     documents,
     max_reply_bytes,
-    commands
+    commands,
+    receipts,
+    ticket
 });

@@ -12,11 +12,14 @@ use router_protocol::RequestContext;
 use store::{Kind, RecordHeader, RecordKey};
 
 use crate::codec::{self, Codec, Sink, encoded_bytes, enum_codec, frame, struct_codec};
-use crate::forwarding::{Action, Answer, Call, Executed, Form, Forwarded, Message, Run, Status};
+use crate::forwarding::{
+    Action, Answer, Call, Executed, Form, Forwarded, Message, Receipts, Run, Status,
+};
 use crate::legacy;
 use crate::message::{
-    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, Origins, Outcome,
-    Priority, PubSubCommand, Request, Response, Ticket, TransactionId, Write,
+    Access, DatabaseLock, Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode,
+    LockOptions, Origins, Outcome, Precedence, Priority, PubSubCommand, Request, Response, Ticket,
+    TransactionId, Write,
 };
 use crate::nominations::{Candidate, Nomination, Nominee, WorkerId};
 
@@ -113,6 +116,9 @@ enum_codec!(Response {
     7 => Granted(grant),
     8 => Listed(listed),
     9 => Unit(answer),
+    10 => Awaited { keys, is_tracked, grant },
+    11 => Fenced,
+    12 => Settled(settlement),
 });
 enum_codec!(Fetched {
     0 => Unread,
@@ -127,6 +133,7 @@ enum_codec!(Write {
     2 => Remove,
 });
 enum_codec!(LockMode { 0 => Soft, 1 => Exclusive, 2 => Shared, });
+enum_codec!(Precedence { 0 => Waiting, 1 => Woken, 2 => Draining, 3 => Yielding, });
 enum_codec!(Extent { 0 => Nothing, 1 => Header, 2 => Whole, });
 enum_codec!(Outcome { 0 => Aborted, 1 => Committed, });
 enum_codec!(Growth { 0 => None, 1 => Incidental, 2 => Data, });
@@ -140,6 +147,8 @@ struct_codec!(Ticket);
 struct_codec!(Point);
 struct_codec!(Priority { started_micros, nonce });
 struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes, options });
+struct_codec!(Access { databases, writes });
+struct_codec!(DatabaseLock { databases, is_exclusive });
 struct_codec!(WorkerId);
 struct_codec!(Candidate { worker, since_micros, is_willing });
 struct_codec!(Nominee { since_micros, worker });
@@ -161,7 +170,7 @@ struct_codec!(RecordHeader { version, expiry_ms, kind, value_bytes, is_tombstone
 struct_codec!(Entry { version, expiry_ms, kind, value });
 struct_codec!(Value { kind, bytes });
 struct_codec!(Call { number, floor, stamp, via, action });
-struct_codec!(Run { requests, scripts });
+struct_codec!(Receipts { session, floor, shards });
 struct_codec!(Answer { number, stamp, status, nominations });
 struct_codec!(Executed { reply, cost });
 struct_codec!(OwnDatabases { set, has_private_channels });
@@ -213,6 +222,23 @@ impl Codec for Forwarded {
         let (_, context): (u8, _) = Codec::read(input)?;
         let ((form, commands), (undeclared, spans_shards)) = Codec::read(input)?;
         Some(Self { context, form, commands, undeclared, spans_shards })
+    }
+}
+
+/// The last field of a [`Call`]. Without receipts, it is the same as in release 0.5.0.
+impl Codec for Run {
+    fn write(&self, out: &mut impl Sink) {
+        self.requests.write(out);
+        self.scripts.write(out);
+        if let Some(receipts) = self.receipts {
+            receipts.write(out);
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        let (requests, scripts) = Codec::read(input)?;
+        let receipts = if input.is_empty() { None } else { Some(Codec::read(input)?) };
+        Some(Self { requests, scripts, receipts })
     }
 }
 
@@ -284,15 +310,17 @@ impl Codec for EventClasses {
     }
 }
 
-/// The last field of a [`Lock`]. The default takes no bytes, nor does an unset `is_no_touch`.
+/// The last field of a [`Lock`]. The default takes no bytes, nor do unset options of version 0.6.
 impl Codec for LockOptions {
     fn write(&self, out: &mut impl Sink) {
         if *self != Self::default() {
             self.shared.write(out);
             (self.candidate, self.is_tentative).write(out);
         }
-        if self.is_no_touch && out.allows(Feature::RequestContext) {
-            true.write(out);
+        let is_set = self.is_no_touch || self.is_delayed || self.databases.is_some();
+        if is_set && out.allows(Feature::RequestContext) {
+            (self.is_no_touch, self.is_delayed).write(out);
+            self.databases.write(out);
         }
     }
 
@@ -301,8 +329,10 @@ impl Codec for LockOptions {
             return Some(Self::default());
         }
         let (shared, (candidate, is_tentative)) = Codec::read(input)?;
-        let is_no_touch = !input.is_empty() && bool::read(input).filter(|is_set| *is_set)?;
-        Some(Self { shared, candidate, is_tentative, is_no_touch })
+        let unset = ((false, false), None);
+        let ((is_no_touch, is_delayed), databases) =
+            if input.is_empty() { unset } else { Codec::read(input).filter(|it| *it != unset)? };
+        Some(Self { shared, candidate, is_tentative, is_no_touch, is_delayed, databases })
     }
 }
 

@@ -341,6 +341,16 @@ bugs! {
     PartIgnoresFullDisk = "part-ignores-full-disk",
     /// A part votes without the messages that it has published.
     PartDropsMessages = "part-drops-messages",
+    /// A lock on a database is granted although it has undecided votes or intents.
+    DatabaseLockPassesVotes = "database-lock-passes-votes",
+    /// A lock on a database stays valid when one of its ranges freezes.
+    DatabaseLockSurvivesHandoff = "database-lock-survives-handoff",
+    /// Plain commands ignore the locks on their database.
+    CommandsPassDatabaseLock = "commands-pass-database-lock",
+    /// A command does not wait for the blocked clients that its key has woken.
+    CommandsPassWaiters = "commands-pass-waiters",
+    /// A forwarded request commits after its origin has found no receipt for it.
+    FencedRunCommits = "fenced-run-commits",
     // The remaining bugs exist only in the shards of `testing/model`; see `Bug::is_model_only`.
     /// Ownership decisions are persisted before the data that they depend on.
     DecideBeforeSync = "decide-before-sync",

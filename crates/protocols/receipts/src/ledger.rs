@@ -1,6 +1,7 @@
 //! Pure. A shard's sessions and their receipts. It says what each batch must store, so that the
 //! ledger on disk always describes the committed writes.
 
+mod forwarded;
 mod journal;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -134,7 +135,7 @@ impl Ledger {
         };
         let Some((list, batches)) = values.split_first() else { return ledger };
         let decoded = decode(list, batches);
-        ledger.has_changed_sessions = decoded.is_none();
+        let is_damaged = decoded.is_none();
         let (sessions, n_users) = decoded.unwrap_or_default();
         ledger.next_rank = sessions.len();
         ledger.sessions = sessions;
@@ -142,6 +143,9 @@ impl Ledger {
             ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
         }
         ledger.load_journal();
+        if is_damaged {
+            ledger.note_loss();
+        }
         ledger
     }
 
@@ -361,7 +365,11 @@ impl Ledger {
         closed.sort_unstable();
         let n_expired = closed.partition_point(|(deadline, ..)| *deadline <= now);
         closed.truncate(n_expired.max(closed.len().saturating_sub(MAX_CLOSED_SESSIONS)));
+        let is_early = closed.len() > n_expired;
         closed.into_iter().for_each(|(.., id)| self.forget(id));
+        if is_early {
+            self.note_loss();
+        }
         self.trim_journal(now);
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;

@@ -1,6 +1,7 @@
 //! Pure. The requests of a router, and the shard's answer to [`Settle`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use resp::Command;
@@ -96,6 +97,13 @@ impl Settlement {
         let receipts = entries(receipts)?.into_iter();
         let replies = receipts.map(|(number, reply)| (number, Bytes::copy_from_slice(reply)));
         Some(Self { complete_from: u64::from_be_bytes(*complete_from), replies: replies.collect() })
+    }
+
+    /// The highest of these numbers that has a receipt, or else the lowest, and its fate.
+    pub fn last_of(&self, numbers: Range<u64>) -> (u64, Fate) {
+        let last = self.replies.range(numbers.clone()).next_back();
+        let number = last.map_or(numbers.start, |(number, _)| *number);
+        (number, if numbers.start < self.complete_from { Fate::Unknown } else { self.fate(number) })
     }
 
     /// Looks up a request whose number is at least [`Settle::from`].

@@ -301,3 +301,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_session_that_is_forgotten_early_leaves_all_forwarded_requests_in_doubt() {
+    const ORIGIN: Settle = Settle { session: SessionId(1 << 40), from: 0 };
+    let fate = |shard: &mut Shard| {
+        Settlement::decode(&shard.ledger.settle_forwarded(ORIGIN)).unwrap().last_of(0..10)
+    };
+    let mut shard = Shard::new();
+    assert_eq!(fate(&mut shard), (0, Fate::NoEffect));
+    for number in [3, 5, 10] {
+        shard.ledger.record_forwarded(ORIGIN.session, number, 0, b"reply");
+    }
+    assert_eq!(fate(&mut shard), (5, Fate::Answered("reply".into())));
+    for origin in 0..=MAX_CLOSED_SESSIONS as u64 {
+        shard.ledger.fence(SessionId(100 + 2 * origin));
+    }
+    shard.ledger.expire(Duration::ZERO);
+    shard.commit();
+    shard.fail_over();
+    assert_eq!(fate(&mut shard), (0, Fate::Unknown));
+    assert!(!shard.ledger.admits_forwarded(SessionId(100)));
+}

@@ -23,6 +23,12 @@ pub enum Feature {
     Units,
     /// A marked read of any commands, whose shard flags the results that may have changed.
     MarkedRuns,
+    /// Locks on whole databases, for flushes, listings and large requests.
+    DatabaseLocks,
+    /// Grants that name the keys for which blocked clients wait.
+    WaitersFirst,
+    /// Receipts for the requests that a nominee runs.
+    ForwardedReceipts,
 }
 
 impl Feature {
@@ -34,7 +40,10 @@ impl Feature {
             | Self::SettingsRecord
             | Self::ScriptFlushes
             | Self::Units
-            | Self::MarkedRuns => ClusterVersion::V0_6,
+            | Self::MarkedRuns
+            | Self::DatabaseLocks
+            | Self::WaitersFirst
+            | Self::ForwardedReceipts => ClusterVersion::V0_6,
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn expire(
     let mut room = if context.holds_writes() { 0 } else { MAX_BATCH_FIELDS };
     let mut expired = Expired::default();
     for key in keys {
-        if !may_expire(context, key.point()) {
+        if !may_expire(context, key.point()) || context.locks.locks_database_of(&key, false) {
             continue;
         }
         // A rename that copies a hash in parts relies on their ranks.

@@ -24,9 +24,15 @@ impl Executor {
         let owned = table.ranges.ranges();
         let locks = &mut self.locks;
         locks.participant.revoke(|point| has_new_placement || check_point(table, point).is_err());
+        if has_new_placement || !previous.served().subtract(&table.served()).is_empty() {
+            locks.participant.revoke_databases();
+        }
         locks.participant.unload(|slot| !owned.contains(slot));
         let gained = owned.subtract(&previous.ranges.ranges());
         locks.unlisted = locks.unlisted.intersection(&owned).union(&gained);
+        if has_new_placement {
+            self.drop_all_snapshots();
+        }
         self.load_records();
         let damaged = self.locks.participant.damaged();
         let is_intact = damaged.is_empty() && self.locks.unlisted.is_empty();
@@ -119,7 +125,10 @@ impl Executor {
     pub(crate) fn next_lock_poll(&mut self) -> Option<Duration> {
         self.revoke_read_locks(None);
         let participant = &self.locks.participant;
-        if participant.needs_poll() { Some(Duration::ZERO) } else { participant.next_deadline() }
+        if participant.needs_poll() {
+            return Some(Duration::ZERO);
+        }
+        [participant.next_deadline(), self.locks.woken.next_deadline()].into_iter().flatten().min()
     }
 
     /// Ends the tickets that have expired, and returns the wake-ups to send.
@@ -127,6 +136,9 @@ impl Executor {
         &mut self,
         now: Duration,
     ) -> impl Iterator<Item = (LockWaiter, Wakeup)> + use<> {
+        for point in self.locks.woken.poll(now) {
+            self.locks.participant.wake_set_aside(point);
+        }
         self.locks.participant.poll(now).into_iter().map(|(waiter, wake)| match wake {
             Wake::Attempt(id) => (waiter, Wakeup::Transaction(id.0)),
             Wake::Key(point) => (waiter, Wakeup::Slot(point.slot().start())),
@@ -138,6 +150,7 @@ impl Executor {
     pub(crate) fn forget_connection(&mut self, id: u64) {
         self.locks.unblock(id, RingRange::FULL);
         self.data.writer.receipts().disconnect(id);
+        self.drop_unused_snapshots(Some(id), since_boot());
         if self.locks.participant.disconnect(LockWaiter::Router(id)) {
             self.report_transactions(since_boot());
         }

@@ -5,8 +5,9 @@ use resp::Command;
 use resp::commands::{Id, lookup};
 use resp::redis::Blocking;
 use router_protocol::attempt::{self, Mode};
-use runner::{Call, Found};
+use runner::{Call, Found, role_of};
 use shell::clock::since_boot;
+use transactions::Role;
 
 use super::backend::ShardBackend;
 use super::transact::{Effects, Finished, Invocation};
@@ -32,15 +33,16 @@ impl Executor {
         let mut keys = Vec::new();
         let hash = self.range_table.key_hash(invocation.context.database);
         invocation.reach.collect_keys(&command, spec, hash, &mut keys)?;
+        let call = Call { command: &command, spec, keys: &keys };
         if mode == Mode::Peek {
             // A peek reveals nothing to its client, and a write under a lock wakes the waiter.
             let guards = self.guards(session, invocation.context.database);
             keys.iter().try_for_each(|key| guards.check_served(key, false))?;
             self.check_capacity(Growth::None)?;
         } else {
-            self.check_keys(session, invocation.context.database, &command, spec, &keys)?;
+            let role = if mode == Mode::First { role_of(spec) } else { Role::Waiter };
+            self.check_keys(session, invocation.context.database, call, role)?;
         }
-        let call = Call { command: &command, spec, keys: &keys };
         let limits = self.limits.for_session(session);
         let Finished { result, depends_on } = self.transact(
             Effects::Staged,
@@ -70,10 +72,10 @@ impl Executor {
             self.data.waiters.expire(now);
             // Earlier writes are for the waiters that were there before this one.
             self.wake_waiters();
+            self.locks.woken.remove(waiter, now);
             self.data.waiters.register(waiter, keys, awaited, max_elements, now);
         } else if mode != Mode::Peek {
-            self.data.waiters.remove(waiter);
-            self.wake_waiters();
+            self.remove_waiter(waiter);
         }
         Ok(CommandOutcome::Reply(reply, depends_on))
     }

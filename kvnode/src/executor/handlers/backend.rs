@@ -9,7 +9,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
 use router_protocol::{RangeRefusal, RequestContext};
-use runner::{Backend, Call, LibrarySource, Limits, Scripts, suits_part};
+use runner::{Backend, Call, LibrarySource, Limits, Scripts, role_of, suits_part};
 use store::RecordKey;
 
 use super::listing;
@@ -121,6 +121,7 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
             self.reach.check_undeclared(self.guards.hash, first_key, key)?;
             self.guards.check(key, call.spec.kind == Kind::Write)?;
         }
+        self.guards.locks.check_waiters(call.keys, role_of(call.spec))?;
         // The request's own database was checked before it started.
         if self.has_switched && call.growth(false) == Growth::Data {
             check_room(self.transaction.shard_data(), Some(self.guards.hash.database))?;

@@ -80,6 +80,7 @@ impl Executor {
                     guards.check(key, is_write && !spec.is_script())?;
                 }
             }
+            self.locks.check_waiters(&keys, runner::role_of(spec))?;
             let needed = spec.growth(command);
             self.data.check_quota(&keys, needed)?;
             growth = growth.max(needed);

@@ -7,22 +7,20 @@ use ring::RangeSet;
 use router_protocol::RangeRefusal;
 use router_protocol::feed::Event;
 use store::{BatchNo, Flushes, RecordKey, Scope};
+use transactions::units::Flush;
 
-use crate::executor::check::check_point;
 use crate::executor::{Executor, NotRun};
 
 impl Executor {
     /// Flushes all of `ranges`, or nothing if one is not served. Returns the batch of the flush.
+    /// From cluster version 0.6, only the scripts are flushed in this way.
     pub(super) fn flush(
         &mut self,
         session: &Session,
         scope: Scope,
         ranges: &RangeSet,
     ) -> Result<BatchNo, NotRun> {
-        let served = self.range_table.ranges.ranges_where(|claim| !claim.frozen);
-        if let Some(unserved) = ranges.subtract(&served).iter().next() {
-            check_point(&self.range_table, unserved.start()).map_err(NotRun::Refused)?;
-        }
+        self.check_served(ranges)?;
         if let Some(blocked) = ranges.intersection(session.blocked_ranges()).iter().next() {
             return Err(NotRun::Refused(RangeRefusal::Frozen(blocked)));
         }
@@ -31,18 +29,31 @@ impl Executor {
         if !planted::is(Bug::FlushIgnoresLocks) {
             self.flush_transactions(scope, &ranges)?;
         }
-        self.abort_renames(scope, &ranges);
+        Ok(self.apply_flush(scope, &ranges))
+    }
+
+    /// Applies a flush for which this shard has voted.
+    pub(super) fn apply_voted_flush(&mut self, Flush { database, ranges }: Flush) {
+        let scope = database.map_or(Scope::All, Scope::Database);
+        let slot = self.range_table.slot_of(scope).map_or_else(RangeSet::full, RangeSet::from);
+        self.apply_flush(scope, &RangeSet::from_iter(ranges).intersection(&slot));
+    }
+
+    fn apply_flush(&mut self, scope: Scope, ranges: &RangeSet) -> BatchNo {
+        self.abort_renames(scope, ranges);
         self.data.watched_streams.clear();
-        let flush = Flushes::new(scope, &ranges, self.data.clock.next_version());
+        let flush = Flushes::new(scope, ranges, self.data.clock.next_version());
         let batch = self.data.writer.add_flushes(&flush);
         self.data.quotas.record_flush(|database| scope.includes(database, &[]));
         if !matches!(scope, Scope::Database(DATABASES..)) {
             let databases = (0..DATABASES).filter(|database| scope.includes(*database, &[]));
             self.data.writer.note_flushed(databases.collect());
-            let broker = &self.data.broker;
-            self.data.trackers.feeds().for_each(|feed| broker.send(feed, batch, &Event::Flushed));
+            for feed in self.data.trackers.feeds() {
+                self.data.broker.send(feed, batch, &Event::Flushed);
+                self.data.broker.deliveries.add(feed);
+            }
         }
-        Ok(batch)
+        batch
     }
 
     /// Orders a flush after the transactions that have prepared or voted, and before the others.

@@ -38,6 +38,7 @@ impl Executor {
             ("total_error_replies", self.metrics.errors.get().to_string()),
             ("transaction_tickets", usage.tickets.to_string()),
             ("transaction_intents", usage.intents.to_string()),
+            ("transaction_votes", usage.votes.to_string()),
             ("transaction_decisions", usage.decisions.to_string()),
             ("transaction_damaged_records", usage.damaged_records.to_string()),
         ];

@@ -15,7 +15,7 @@ use router_protocol::RequestContext;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
 use store::{BatchNo, RecordKey};
-use transactions::{List, Listed, MAX_LISTED_BYTES};
+use transactions::{Filter, List, Listed, MAX_LISTED_BYTES};
 
 use super::range::{ChunkResult, MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk};
 use super::reach::Reach;
@@ -57,6 +57,9 @@ pub(super) fn run(
     // Any key stands for the whole slot.
     guards.check_served(&RecordKey::of(hash, b""), false)?;
     guards.locks.check_range(slot)?;
+    if guards.locks.locks_database_of(&RecordKey::of(hash, b""), false) {
+        return Err(NotRun::Locked(slot.start()));
+    }
     let mut listing = Listing {
         transaction,
         database: hash.database,
@@ -145,11 +148,7 @@ impl Executor {
         List { filter, ranges, max_keys }: List,
     ) -> Result<(Listed, BatchNo), NotRun> {
         let hash = self.range_table.key_hash(filter.database);
-        let kind = if filter.only_counts {
-            ChunkKind::Count
-        } else {
-            ChunkKind::Keys(filter.scan_options()?)
-        };
+        let kind = kind_of(&filter)?;
         let request = ListRequest { ranges, max_examined: max_keys, max_found: usize::MAX };
         let (found, depends_on) = match self.visit_ranges(session, filter.database, &request, kind)
         {
@@ -159,19 +158,7 @@ impl Executor {
             }
             result => result?,
         };
-        let mut listed =
-            Listed { keys: Vec::new(), n_examined: found.n_examined, next: found.next };
-        let mut n_bytes = 0;
-        for key in found.keys.iter().flatten().map(|name| RecordKey::of(hash, name)) {
-            if n_bytes >= MAX_LISTED_BYTES {
-                listed.n_examined = listed.keys.len();
-                listed.next = Some(key.point());
-                break;
-            }
-            n_bytes += key.as_bytes().len();
-            listed.keys.push(key);
-        }
-        Ok((listed, depends_on))
+        Ok((listed(hash, found), depends_on))
     }
 
     /// Runs RINGKV.LIST.
@@ -199,6 +186,26 @@ impl Executor {
         let hash = self.range_table.key_hash(database);
         visit_ranges(request, kind, hash, |chunk| self.try_chunk(session, database, chunk))
     }
+}
+
+pub(super) fn kind_of(filter: &Filter) -> Result<ChunkKind, NotRun> {
+    Ok(if filter.only_counts { ChunkKind::Count } else { ChunkKind::Keys(filter.scan_options()?) })
+}
+
+/// The response to a LIST step that has found these keys.
+pub(super) fn listed(hash: KeyHash, ListReply { keys, n_examined, next }: ListReply) -> Listed {
+    let mut listed = Listed { keys: Vec::new(), n_examined, next };
+    let mut n_bytes = 0;
+    for key in keys.into_iter().flatten().map(|name| RecordKey::of(hash, &name)) {
+        if n_bytes >= MAX_LISTED_BYTES {
+            listed.n_examined = listed.keys.len();
+            listed.next = Some(key.point());
+            break;
+        }
+        n_bytes += key.as_bytes().len();
+        listed.keys.push(key);
+    }
+    listed
 }
 
 /// Parses RINGKV.LIST.

@@ -1,22 +1,23 @@
 //! Shell. Executes a shard's part of a unit, and votes (ADR 81). Whatever is unusual makes the part
-//! decline, and its router then runs the commands as a transaction with locks and copies.
+//! decline, and its router then runs the commands as a transaction with locks and copies. A request
+//! that is too large for that runs as a part too, under a lock on its whole database (ADR 82).
+
+mod plan;
+mod replies;
 
 use std::time::Duration;
 
-use bytes::BytesMut;
 use commands::{CommandError, Growth, Session};
 use planted::Bug;
-use resp::commands::{CommandSpec, Id, Kind, lookup};
+use resp::commands::{Id, Kind};
 use resp::redis::Reply;
-use resp::{Command, Protocol};
-use ring::{Feature, Point};
-use router_protocol::RequestContext;
+use ring::Point;
 use router_protocol::settings::Closed;
-use runner::{Call, Limits, MAX_SKEW_MICROS};
+use runner::{Call, Limits, MAX_SKEW_MICROS, role_of};
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::units::{Answer, Decline, Executed, Part, VOTING_PERIOD, Vote};
-use transactions::{LockMode, PubSubCommand, Response, TransactionId, Turn, Write};
+use transactions::{Access, PubSubCommand, Response, TransactionId, Turn, Write};
 
 use super::backend::ShardBackend;
 use super::reach::Reach;
@@ -27,10 +28,16 @@ use crate::executor::eviction::check_room;
 use crate::executor::keys::Guards;
 use crate::executor::locks::LockWaiter;
 use crate::executor::transaction::{OnCold, Transaction};
-use crate::executor::{CommandOutcome, Executor, NotRun, messaging};
+use crate::executor::{CommandOutcome, DISK_FULL, Executor, NotRun, messaging};
+use plan::Plan;
+use replies::Replies;
 
 /// The most that a part may write, in bytes.
-const MAX_STAGED_BYTES: usize = 4 << 20;
+const MAX_STAGED_BYTES: usize = 5 << 20;
+/// The same under a lock on the database. A vote is one value, and is copied several times.
+const MAX_LARGE_BYTES: usize = 64 << 20;
+/// The longest that the vote of a large request waits for the others before it is recovered.
+const MAX_RECOVERY_DELAY: Duration = Duration::from_secs(60);
 /// The most CPU time of a script. A part cannot report that a script was killed or has reached its
 /// time limit, so it must give up well before either is possible.
 const MAX_SCRIPT_TIME: Duration = Duration::from_millis(20);
@@ -42,6 +49,8 @@ enum Obstacle {
     Queued,
     /// Its connection must wait, and run it again.
     Held(NotRun),
+    /// It has reached a limit.
+    Failed(CommandError),
 }
 
 impl From<NotRun> for Obstacle {
@@ -50,57 +59,25 @@ impl From<NotRun> for Obstacle {
             // Any other wait could depend on a FINISH behind this part.
             NotRun::Backlog | NotRun::Cold(_) | NotRun::NoLease(..) => Self::Held(reason),
             NotRun::Locked(_) => Self::Declined(Decline::Conflict),
+            NotRun::Failed(error) => Self::Failed(error),
             _ => Self::Declined(Decline::Unfit),
         }
     }
 }
 
 impl From<CommandError> for Obstacle {
-    fn from(_: CommandError) -> Self {
-        UNFIT
+    fn from(error: CommandError) -> Self {
+        Self::Failed(error)
     }
 }
 
 const UNFIT: Obstacle = Obstacle::Declined(Decline::Unfit);
 
-/// A command of a part.
-struct Planned {
-    context: RequestContext,
-    command: Command,
-    spec: &'static CommandSpec,
-    /// Where its keys are among those of the part.
-    keys: std::ops::Range<usize>,
-}
-
-/// The commands of a part, and what they declare.
-#[derive(Default)]
-struct Plan {
-    commands: Vec<Planned>,
-    keys: Vec<RecordKey>,
-    /// One for each distinct key, in ascending order. Those of scripts are shared at first.
-    locks: Vec<(Point, LockMode)>,
-}
-
-impl Plan {
-    fn calls(&self) -> impl Iterator<Item = (&RequestContext, Call<'_>)> {
-        self.commands.iter().map(|Planned { context, command, spec, keys }| {
-            (context, Call { command, spec, keys: &self.keys[keys.clone()] })
-        })
-    }
-
-    /// Copies the commands that publish, which would otherwise keep the whole part in memory.
-    fn messages(&self) -> Vec<PubSubCommand> {
-        let publishing = self.commands.iter().filter(|it| it.spec.id == Id::Publish);
-        let copy =
-            |it: &Planned| PubSubCommand { context: it.context, command: it.command.detached() };
-        publishing.map(copy).collect()
-    }
-}
-
 /// What a part has produced. A part that is the whole unit has applied its writes instead.
 struct Staged {
     results: Vec<Executed>,
     writes: Vec<(RecordKey, Write)>,
+    events: Vec<PubSubCommand>,
 }
 
 impl Executor {
@@ -113,14 +90,17 @@ impl Executor {
         part: Part,
     ) -> Result<CommandOutcome, NotRun> {
         let needs_fsync = part.is_atomic && part.roster.members.len() > 1;
-        let plan = self.plan_part(&part);
+        let is_large = part.ticket.is_some();
+        let plan = Plan::of(&part, &self.range_table);
         let voted = plan
             .as_ref()
             .ok_or(UNFIT)
             .and_then(|it| self.try_vote(session, prefetch, id, part, it));
         let now_ms = self.data.clock.expiry_now();
         let (answer, batch) = match voted {
-            Ok(results) => (Answer::Voted { now_ms, results }, self.data.writer.last_batch()),
+            Ok(results) => (self.voted(id, now_ms, results), self.data.writer.last_batch()),
+            Err(Obstacle::Failed(error)) if is_large => return Err(NotRun::Failed(error)),
+            Err(Obstacle::Failed(_)) => (Answer::Declined { now_ms, reason: Decline::Unfit }, 0),
             Err(Obstacle::Declined(reason)) => (Answer::Declined { now_ms, reason }, 0),
             Err(Obstacle::Queued) => return Ok(CommandOutcome::Parked(id.0)),
             Err(Obstacle::Held(reason)) => return Err(reason),
@@ -136,37 +116,6 @@ impl Executor {
         })
     }
 
-    /// Returns `None` unless all commands are valid, and use only the keys that they declare.
-    fn plan_part(&self, part: &Part) -> Option<Plan> {
-        let n_commands = part.commands.iter().map(|run| run.frames.len()).sum();
-        let mut plan = Plan {
-            commands: Vec::with_capacity(n_commands),
-            keys: Vec::with_capacity(n_commands),
-            locks: Vec::with_capacity(n_commands),
-        };
-        for run in &part.commands {
-            let hash = self.range_table.key_hash(run.context.database);
-            for frame in &run.frames {
-                let command = Command::from_frame(frame)?;
-                let spec = lookup(command.name());
-                let spec = spec.filter(|it| runner::suits_part(it) || it.id == Id::Publish)?;
-                let first = plan.keys.len();
-                spec.accepts_arg_count(command.len()).then_some(())?;
-                runner::collect_keys(&command, spec, hash, &mut plan.keys).ok()?;
-                let writes = spec.kind == Kind::Write && !spec.is_script();
-                let mode = if writes { LockMode::Exclusive } else { LockMode::Shared };
-                plan.locks.extend(plan.keys[first..].iter().map(|key| (key.point(), mode)));
-                // The slot that orders all messages must not move before they are published.
-                plan.locks.extend((spec.id == Id::Publish).then_some((Point::MIN, mode)));
-                let keys = first..plan.keys.len();
-                plan.commands.push(Planned { context: run.context, command, spec, keys });
-            }
-        }
-        plan.locks.sort_unstable_by_key(|&(point, mode)| (point, std::cmp::Reverse(mode)));
-        plan.locks.dedup_by_key(|(point, _)| *point);
-        Some(plan)
-    }
-
     fn try_vote(
         &mut self,
         session: &Session,
@@ -177,59 +126,83 @@ impl Executor {
     ) -> Result<Vec<Executed>, Obstacle> {
         self.check_admission(session)?;
         self.check_backlog()?;
-        let own = self.identity.shard.incarnation.0;
-        let own = part.roster.members.iter().find(|member| member.incarnation == own);
-        let own = own.filter(|own| session.receipts.is_some_and(|it| it.0 == own.session));
-        let own_session = own.ok_or(UNFIT)?.session;
+        let own_session = self.own_session(session, &part.roster).ok_or(UNFIT)?;
         let now_ms = self.now_ms();
         check_deadline(&part, now_ms)?;
         self.check_part(&part, plan)?;
         self.revoke_read_locks(None);
         let (waiter, started) = (LockWaiter::of(session), since_boot());
-        match self.locks.participant.admit_part(id, &part, &plan.locks, waiter, started) {
+        let participant = &mut self.locks.participant;
+        let database_lock = part.ticket.and_then(|ticket| participant.database_lock_of(id, ticket));
+        let turn = match database_lock {
+            Some(lock) if plan.is_within(lock) => Turn::Run,
+            _ if part.ticket.is_some() => Turn::GiveUp,
+            _ => participant.admit_part(id, &part, (&plan.locks, plan.access), waiter, started),
+        };
+        match turn {
             Turn::Run => {}
             Turn::Wait => return Err(Obstacle::Queued),
             Turn::GiveUp => return Err(Obstacle::Declined(Decline::Conflict)),
         }
+        // A clock that is ahead must not make keys expire early on this shard.
+        let now_ms = if part.ticket.is_some() { now_ms.min(part.deadline_ms) } else { now_ms };
         let staged = self.stage_part(prefetch, &part, plan, now_ms);
         let is_alone = part.roster.members.len() == 1;
+        let mut receipts = Vec::new();
+        if let Ok(Staged { results, .. }) = &staged {
+            let replies = || results.iter().map(|it| &it.reply);
+            receipts.extend(part.receipts.into_iter().map(|it| it.complete(replies())));
+        }
+        self.store_receipts(receipts.extract_if(.., |_| is_alone));
         self.finish_publishing(is_alone && staged.is_ok());
-        let Staged { results, writes } = staged?;
+        let Staged { results, writes, events } = staged?;
+        if let Some(ticket) = part.ticket {
+            self.locks.participant.take_database_lock(id, ticket);
+        }
         for (context, call) in plan.calls() {
             self.metrics.count_command(Some(call.spec.kind));
             self.traffic.record(context.database, call.keys);
         }
         if !is_alone {
-            let (locks, messages) = (other_locks(plan, &writes), plan.messages());
-            let vote = Vote { writes, locks, messages, is_pinned: false };
+            let (locks, messages) = (plan.other_locks(&writes), [plan.messages(), events].concat());
+            let access = Access { writes: plan.access.writes || !writes.is_empty(), ..plan.access };
+            let vote = Vote {
+                writes,
+                locks,
+                messages,
+                access,
+                database_lock,
+                receipts,
+                ..Vote::default()
+            };
+            // The other parts of a large request may take much longer.
+            let delay = part.patience.min(MAX_RECOVERY_DELAY);
+            let since = if part.ticket.is_some() { since_boot() + delay } else { started };
             let log = self.data.writer.votes();
-            self.locks.participant.vote(
-                log,
-                id,
-                (part.roster, vote),
-                (waiter, own_session),
-                started,
-            );
+            self.locks.participant.vote(log, id, (part.roster, vote), (waiter, own_session), since);
         }
         Ok(results)
     }
 
     /// Runs the checks that do not depend on locks or records.
     fn check_part(&mut self, part: &Part, plan: &Plan) -> Result<(), Obstacle> {
-        let is_paused = since_boot() < self.barrier.units_paused_until;
-        let is_freezing = |(point, _): &(Point, LockMode)| {
-            self.captures.iter().any(|it| it.declines_parts && it.ranges.contains(*point))
-        };
-        let has_room = self.locks.participant.has_room_for_vote(self.data.writer.votes())
-            && self.data.has_space_for(Growth::Incidental);
-        let is_alone = part.roster.members.len() == 1;
-        if !self.range_table.version.allows(Feature::Units)
-            || !is_alone && (is_paused || !has_room || plan.locks.iter().any(is_freezing))
-        {
+        if part.roster.members.len() > 1 {
+            let points = plan.locks.iter().map(|(point, _)| *point);
+            if !self.data.has_space_for(Growth::Incidental) {
+                return Err(CommandError::limit(DISK_FULL).into());
+            }
+            if !self.may_vote(part.ticket.is_none().then_some(points)) {
+                return Err(UNFIT);
+            }
+        }
+        if !self.admits_receipts(&part.receipts) {
             return Err(UNFIT);
         }
         self.check_memory()?;
-        self.limits.check_written_keys(plan.keys.len())?;
+        self.limits.check_written_keys(plan.n_written_keys())?;
+        if part.ticket.is_none() && plan.passes_waiters(|key| self.data.waiters.is_awaited(key)) {
+            return Err(UNFIT);
+        }
         for (context, Call { command, spec, keys }) in plan.calls() {
             self.metrics.supervisor.check_client(context.client)?;
             if spec.id == Id::Publish {
@@ -242,7 +215,7 @@ impl Executor {
                 check_room(&mut self.data, Some(context.database))?;
             }
             if !self.data.has_space_for(growth) && !planted::is(Bug::PartIgnoresFullDisk) {
-                return Err(UNFIT);
+                return Err(CommandError::limit(DISK_FULL).into());
             }
         }
         Ok(())
@@ -262,7 +235,8 @@ impl Executor {
         data.earliest_expiry_ms = u64::MAX;
         let mut transaction =
             Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
-        transaction.stage_part(MAX_STAGED_BYTES.min(limits.max_atomic_bytes));
+        let max_bytes = if part.ticket.is_some() { MAX_LARGE_BYTES } else { MAX_STAGED_BYTES };
+        transaction.stage_part(max_bytes.min(limits.max_atomic_bytes));
         let mut replies = Replies::new(part.max_reply_bytes.min(limits.max_reply_bytes));
 
         let result = plan.calls().try_for_each(|(context, call)| {
@@ -271,7 +245,11 @@ impl Executor {
                 Guards { hash, range_table, captures, renames, locks, blocked_ranges: None };
             let is_script = call.spec.is_script();
             let writes = call.spec.kind == Kind::Write && !is_script;
-            call.keys.iter().try_for_each(|key| guards.check(key, writes))?;
+            let check =
+                if part.ticket.is_some() { Guards::check_for_holder } else { Guards::check };
+            call.keys.iter().try_for_each(|key| check(&guards, key, writes))?;
+            // Woken clients could not get past the lock on the database, so that is given up.
+            locks.check_waiters(call.keys, role_of(call.spec))?;
             let limits = Limits {
                 documents: part.documents,
                 closed: if context.is_bulk { Closed::NONE } else { limits.closed },
@@ -304,10 +282,21 @@ impl Executor {
                 Err(reason) => return Err(reason.into()),
             };
             transaction.check_limits()?;
-            replies.push(&reply, time)
+            Ok(replies.push(&reply, time)?)
         });
+        let is_large_vote = part.ticket.is_some() && part.roster.members.len() > 1;
+        let events = if is_large_vote { transaction.take_events() } else { Vec::new() };
         let writes = end_staging(transaction, part, result)?;
-        Ok(Staged { results: replies.finish(), writes })
+        Ok(Staged { results: replies.finish(), writes, events })
+    }
+
+    /// The answer to a part or a ballot that has voted.
+    pub(super) fn voted(&self, id: TransactionId, now_ms: u64, results: Vec<Executed>) -> Answer {
+        let has_listeners = self.locks.participant.vote_of(id).is_some_and(|vote| {
+            !vote.messages.is_empty() && self.data.broker.has_subscribers()
+                || vote.writes.iter().any(|(key, _)| self.data.trackers.is_tracked(key))
+        });
+        Answer::Voted { now_ms, results, has_listeners }
     }
 }
 
@@ -326,9 +315,9 @@ fn end_staging(
     if !transaction.cold_reads().is_empty() {
         return Err(Obstacle::Held(NotRun::Cold(transaction.abandon())));
     }
-    if has_events && !planted::is(Bug::PartDropsMessages)
-        || may_expire && !is_alone && !planted::is(Bug::PartIgnoresExpiry)
-    {
+    let is_unfit = has_events && !planted::is(Bug::PartDropsMessages)
+        || may_expire && !is_alone && !planted::is(Bug::PartIgnoresExpiry);
+    if is_unfit && part.ticket.is_none() {
         result = result.and(Err(UNFIT));
     }
     if let Err(obstacle) = result.and_then(|()| check_deadline(part, later_ms)) {
@@ -345,59 +334,5 @@ fn check_deadline(part: &Part, now_ms: u64) -> Result<(), Obstacle> {
     let latest_ms = now_ms + 2 * VOTING_PERIOD.as_millis() as u64;
     let is_late = part.deadline_ms < now_ms && !planted::is(Bug::LatePartVotes);
     let is_timely = !is_late && part.deadline_ms <= latest_ms;
-    if is_timely { Ok(()) } else { Err(Obstacle::Declined(Decline::Late)) }
-}
-
-/// The locks that a vote needs besides those on the keys of its `writes`, which are in ascending
-/// order. A key that a script may have changed only in its pages is locked exclusively.
-fn other_locks(plan: &Plan, writes: &[(RecordKey, Write)]) -> Vec<(Point, LockMode)> {
-    let is_written = |point| writes.binary_search_by_key(&point, |(key, _)| key.point()).is_ok();
-    let has_pages = writes.iter().any(|(key, _)| key.as_page().is_some());
-    let has_script = || plan.commands.iter().any(|it| matches!(it.spec.id, Id::Eval));
-    let min_mode = if has_pages && has_script() { LockMode::Exclusive } else { LockMode::Shared };
-    let others = plan.locks.iter().filter(|(point, _)| !is_written(*point));
-    others.map(|&(point, mode)| (point, mode.max(min_mode))).collect()
-}
-
-/// The encoded replies of a part so far.
-struct Replies {
-    encoded: BytesMut,
-    /// The length of each, and the time of its command if that was measured by itself.
-    sizes: Vec<(usize, Option<Duration>)>,
-    max_bytes: usize,
-    started: Duration,
-}
-
-impl Replies {
-    fn new(max_bytes: usize) -> Self {
-        Self { encoded: BytesMut::new(), sizes: Vec::new(), max_bytes, started: since_boot() }
-    }
-
-    fn n_free_bytes(&self) -> usize {
-        self.max_bytes.saturating_sub(self.encoded.len())
-    }
-
-    fn push(&mut self, reply: &Reply, time: Option<Duration>) -> Result<(), Obstacle> {
-        if reply.n_bytes() > self.n_free_bytes() {
-            return Err(UNFIT);
-        }
-        let before = self.encoded.len();
-        reply.encode(&mut self.encoded, Protocol::Resp3WithResp2Nulls);
-        self.sizes.push((self.encoded.len() - before, time));
-        Ok(())
-    }
-
-    /// The commands that were not measured share the rest of the time equally.
-    fn finish(self) -> Vec<Executed> {
-        let measured: Duration = self.sizes.iter().filter_map(|(_, time)| *time).sum();
-        let rest = since_boot().saturating_sub(self.started + measured);
-        let n_others = self.sizes.iter().filter(|(_, time)| time.is_none()).count();
-        let share = rest.checked_div(n_others as u32).unwrap_or_default();
-        let mut encoded = self.encoded.freeze();
-        let executed = |(n_bytes, time): (usize, Option<Duration>)| Executed {
-            reply: encoded.split_to(n_bytes),
-            nanos: time.unwrap_or(share).as_nanos() as usize,
-        };
-        self.sizes.into_iter().map(executed).collect()
-    }
+    if is_timely || part.ticket.is_some() { Ok(()) } else { Err(Obstacle::Declined(Decline::Late)) }
 }

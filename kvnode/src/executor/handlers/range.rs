@@ -55,7 +55,6 @@ impl Executor {
             // Hiding the other reserved databases would break renames and collections.
             if database <= SCRIPT_DATABASE {
                 let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
-                self.await_trackers();
                 return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
             }
             check_captures(&self.captures, |ranges| {
@@ -95,6 +94,9 @@ impl Executor {
         chunk: &Chunk,
     ) -> Result<ChunkResult, NotRun> {
         self.locks.check_readable(range)?;
+        if self.locks.participant.locks_database(Some(database), false) {
+            return Err(NotRun::Locked(range.start()));
+        }
         let keys = self.locks.participant.intent_keys();
         let keys =
             keys.filter(|key| range.contains(key.point()) && key.database() == Some(database));

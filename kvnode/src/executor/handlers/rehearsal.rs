@@ -62,6 +62,7 @@ impl Executor {
         session: &mut Session,
         command: &Command,
     ) -> Option<(Reply, BatchNo)> {
+        self.wake_waiters();
         let header = session.header.as_ref();
         let spec = valid_spec(command).filter(|_| header.is_none_or(|it| !it.has_digests))?;
         let invocation = self.invocation(session, header, spec.id, Prefetch::NotStarted);

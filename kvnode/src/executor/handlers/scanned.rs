@@ -11,8 +11,8 @@ use commands::{Chunk, ChunkKind};
 use resp::Command;
 use resp::commands::{Id, lookup};
 use ring::{KeyHash, Point, RingRange};
-use router_protocol::listing::ListRequest;
-use store::{Flushes, Kind, RecordHeader, RecordKey, Scope, Store, StoreError};
+use router_protocol::listing::{ListReply, ListRequest};
+use store::{Flushes, Kind, Record, RecordHeader, RecordKey, Scope, Snapshot, Store, StoreError};
 
 use super::listing::{parse_list, visit_ranges};
 use super::range::{ChunkResult, ChunkSource, Entries, MAX_CHUNK_RECORDS, examine};
@@ -23,12 +23,12 @@ const MIN_TABLE_BYTES: u64 = 8 << 20;
 
 /// The chunks of one request, to be run by another thread.
 pub(crate) struct ScanJob {
-    request: ListRequest,
-    kind: ChunkKind,
-    hash: KeyHash,
+    pub(super) request: ListRequest,
+    pub(super) kind: ChunkKind,
+    pub(super) hash: KeyHash,
     /// The slot of a colocated database.
-    slot: Option<RingRange>,
-    now_ms: u64,
+    pub(super) slot: Option<RingRange>,
+    pub(super) now_ms: u64,
 }
 
 /// The result of a chunk on the committed records, and what it depends on.
@@ -60,13 +60,36 @@ impl ScanJob {
         scanned
     }
 
+    /// Runs the chunks on a snapshot, and waits for the disk.
+    pub(super) fn run_on(&self, snapshot: &Snapshot) -> Result<ListReply, NotRun> {
+        let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
+        let mut source = Committed {
+            source: Source::Snapshot(snapshot, database),
+            flushes: Flushes::clone(snapshot.flushes()?),
+            now_ms,
+            valid_until_ms: Cell::new(u64::MAX),
+        };
+        let found = visit_ranges(&self.request, self.kind.clone(), self.hash, |chunk| {
+            let Some(range) = chunk.range.intersection(&self.slot.unwrap_or(chunk.range)) else {
+                return Ok(ChunkResult::default());
+            };
+            Ok(examine(&mut source, database, range, chunk, now_ms)?.0)
+        });
+        Ok(found?.0)
+    }
+
     fn scan(&self, store: &Store, run: &Chunk, range: RingRange) -> Result<ScannedChunk, NotRun> {
         // Matching uses up the budget of a pattern, so the data thread's has more of it left.
         let chunk = Chunk { range, limit: run.limit, kind: self.kind.clone() };
         let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
         let writes: Vec<u64> = store.write_counts().within(chunk.range).collect();
         let valid_until_ms = Cell::new(u64::MAX);
-        let mut source = Committed { store, flushes: store.flushes()?, now_ms, valid_until_ms };
+        let mut source = Committed {
+            source: Source::Store(store),
+            flushes: store.flushes()?,
+            now_ms,
+            valid_until_ms,
+        };
         let (result, _) = examine(&mut source, database, range, run, now_ms)?;
         let last = result.next.unwrap_or(Point::MAX).min(chunk.range.last());
         let covered = RingRange::new(chunk.range.start(), last).unwrap_or(chunk.range);
@@ -83,9 +106,25 @@ impl ScanJob {
     }
 }
 
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Store(&'a Store),
+    /// A snapshot, and the database to list.
+    Snapshot(&'a Snapshot, u8),
+}
+
+impl Source<'_> {
+    fn get(self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        match self {
+            Self::Store(store) => store.get(key),
+            Self::Snapshot(snapshot, _) => snapshot.get(key),
+        }
+    }
+}
+
 /// The committed records, as a transaction would see them.
 struct Committed<'a> {
-    store: &'a Store,
+    source: Source<'a>,
     flushes: Flushes,
     now_ms: u64,
     /// The earliest time at which a key that has been read will expire.
@@ -101,7 +140,7 @@ impl Committed<'_> {
         if self.flushes.hides(key, header.version) {
             return RecordHeader::FLUSHED;
         }
-        let record = (header.kind == Kind::ExpiringHash).then(|| self.store.get(key).ok()?);
+        let record = (header.kind == Kind::ExpiringHash).then(|| self.source.get(key).ok()?);
         let last_field_ms = record.flatten().and_then(|it| Some(it.field_expiry(key)?.last_ms));
         header.is_tombstone |= last_field_ms.is_some_and(|last_ms| last_ms <= self.now_ms);
         for expiry_ms in [header.expiry_ms, last_field_ms].into_iter().flatten() {
@@ -120,11 +159,17 @@ impl ChunkSource for Committed<'_> {
         range: RingRange,
         after: Option<&RecordKey>,
     ) -> Result<Entries<'_>, StoreError> {
-        Ok(Box::new(self.store.scan_scope(scope, range, after).map(|entry| {
-            let (key, header) = entry?;
+        let entries: Entries<'_> = match self.source {
+            Source::Store(store) => store.scan_scope(scope, range, after),
+            Source::Snapshot(snapshot, database) => snapshot.scan_database(database, range, after),
+        };
+        Ok(Box::new(entries.map(|entry| match (entry?, self.source) {
             // How a damaged record is listed is up to the data thread.
-            let header = self.visible(&key, header?);
-            Ok((key, Ok(header)))
+            ((_, Err(error)), Source::Store(_)) => Err(error),
+            ((key, header), _) => {
+                let header = header.map(|header| self.visible(&key, header));
+                Ok((key, header))
+            }
         })))
     }
 }

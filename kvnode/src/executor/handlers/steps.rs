@@ -7,14 +7,15 @@ use planted::Bug;
 use resp::commands::{Id, lookup};
 use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
-use ring::{PAGE_DATABASE, colocated_slot};
+use ring::{Feature, PAGE_DATABASE, Point, colocated_slot};
 use router_protocol::RangeRefusal;
 use shell::clock::since_boot;
 use store::RecordKey;
+use transactions::forwarding::Receipt;
 use transactions::units::Step;
 use transactions::{
-    Admission, Grant, Lock, LockMode, Origins, Outcome, PubSubCommand, Request, Response,
-    StepError, Ticket, TransactionId, Wait,
+    Admission, Grant, Lock, LockMode, Origins, Outcome, Precedence, PubSubCommand, Request,
+    Response, StepError, Ticket, TransactionId, Wait,
 };
 
 use super::transact::Prefetch;
@@ -55,6 +56,7 @@ impl Executor {
     ) -> Result<CommandOutcome, NotRun> {
         if let Some((id, mut step)) = decode_unit(command).filter(|_| session.is_router) {
             if let Step::Run(part) = &mut step
+                && part.ticket.is_none()
                 && !session.may_park(command)
             {
                 part.patience = std::time::Duration::ZERO;
@@ -62,16 +64,31 @@ impl Executor {
             return self.unit_step(session, prefetch, id, step);
         }
         self.check_admission(session)?;
-        self.check_backlog()?;
         if command.len() == 3 && command.arg_is(1, "DISCARD") && command.arg_is(2, "DAMAGED") {
+            self.check_backlog()?;
             let reply = Reply::count(self.discard_damaged_records());
             return Ok(CommandOutcome::ReplyWhenDurable(reply, self.data.writer.last_batch()));
         }
         let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
+        self.run_step(session, prefetch, id, request, Vec::new())
+    }
+
+    /// Runs a step of an attempt. If it is a commit, it stores the `receipts`.
+    pub(super) fn run_step(
+        &mut self,
+        session: &Session,
+        prefetch: Prefetch,
+        id: TransactionId,
+        request: Request,
+        receipts: Vec<Receipt>,
+    ) -> Result<CommandOutcome, NotRun> {
+        self.check_backlog()?;
         if request.growth() == Growth::Data {
             check_room(&mut self.data, None)?;
         }
-        self.check_step(&request)?;
+        // The steps that end an attempt are never throttled. They write no more than is prepared.
+        let is_throttled = matches!(request, Request::Prepare { .. } | Request::Commit { .. });
+        self.check_points(request.points(), is_throttled, request.growth())?;
         // Reading the time may correct TTLs, and those writes revoke read locks too.
         let now_ms = self.now_ms();
         self.revoke_read_locks(None);
@@ -80,15 +97,21 @@ impl Executor {
             Request::Lock(lock) => {
                 let response = self.lock(session, prefetch, id, &lock, now_ms)?;
                 nominations = self.locks.participant.nominations(&lock, since_boot);
-                (response, Wait::Fetched(0))
+                // A snapshot has only the batches that are released.
+                let sees_all = lock.options.databases.is_some();
+                (response, if sees_all { Wait::Committed } else { Wait::Fetched(0) })
             }
             Request::List(list) => {
                 let (listed, batch) = self.list_ranges(session, list)?;
                 (Response::Listed(listed), Wait::Fetched(batch))
             }
+            _ if !self.admits_receipts(&receipts) => (Response::Fenced, Wait::Fetched(0)),
             request => {
+                self.drop_snapshot(id);
                 let result = self.apply_step(id, request, now_ms);
-                self.finish_publishing(matches!(result, Ok((Response::Done, _))));
+                let is_done = matches!(result, Ok((Response::Done, _)));
+                self.store_receipts(receipts.into_iter().filter(|_| is_done));
+                self.finish_publishing(is_done);
                 result?
             }
         };
@@ -99,18 +122,21 @@ impl Executor {
             Wait::Fetched(batch) => CommandOutcome::Reply(reply, batch),
             Wait::Committed => CommandOutcome::Reply(reply, last_batch),
             _ if planted::is(Bug::StepBeforeDurable) => CommandOutcome::ReplyLazily(reply, 0),
-            // Blocked clients are woken only by a commit.
-            Wait::Lazy if !self.data.waiters.has_writes() => {
+            Wait::Lazy if !self.has_awaited_writes() => {
                 CommandOutcome::ReplyLazily(reply, last_batch)
             }
             Wait::Lazy | Wait::Durable => CommandOutcome::ReplyWhenDurable(reply, last_batch),
         })
     }
 
-    fn check_step(&self, request: &Request) -> Result<(), NotRun> {
-        // The steps that end an attempt are never throttled. They write no more than is prepared.
-        let is_throttled = matches!(request, Request::Prepare { .. } | Request::Commit { .. });
-        for point in request.points() {
+    /// Checks that a step may use these points, and add `growth` to the disk.
+    pub(super) fn check_points(
+        &self,
+        points: impl Iterator<Item = Point>,
+        is_throttled: bool,
+        growth: Growth,
+    ) -> Result<(), NotRun> {
+        for point in points {
             let served = check_point(&self.range_table, point).map_err(NotRun::Refused)?;
             if self.locks.unlisted.contains(point) {
                 return Err(DAMAGED.into());
@@ -121,7 +147,7 @@ impl Executor {
                 })?;
             }
         }
-        if self.data.has_space_for(request.growth()) { Ok(()) } else { Err(DISK_FULL.into()) }
+        if self.data.has_space_for(growth) { Ok(()) } else { Err(DISK_FULL.into()) }
     }
 
     /// Checks that a key is not being renamed, and that the router has placed it as this shard
@@ -164,6 +190,10 @@ impl Executor {
         let databases = keys.clone().chain(&lock.watched).map(|key| self.check_lockable(key));
         let databases = databases.collect::<Result<Vec<_>, _>>()?;
         self.check_pace(lock)?;
+        if let Some((databases, ranges)) = &lock.options.databases {
+            self.check_database_lock(*databases, ranges)?;
+            self.deliveries().await_all();
+        }
         let answers = lock.queries.iter().map(|query| self.answer(query));
         let answers = answers.collect::<Result<_, _>>()?;
         let fresh = Ticket(self.data.random.next_u64());
@@ -174,7 +204,6 @@ impl Executor {
             Admission::Queued(point) => return Ok(Response::Queued(Some(point))),
             Admission::Revoked => return Ok(Response::Revoked),
         };
-        self.locks.participant.note_databases(id, databases.iter().copied().collect());
         if lock.mode != LockMode::Exclusive || !lock.options.shared.is_empty() {
             self.data.written_points.get_or_insert_default();
         }
@@ -192,7 +221,7 @@ impl Executor {
             .into_iter()
             .find(|growth| self.data.has_space_for(*growth))
             .unwrap_or(Growth::None);
-        Ok(Response::Granted(Grant {
+        let grant = Grant {
             ticket,
             now_micros: self.data.clock.next_micros(now_ms),
             max_growth,
@@ -201,7 +230,32 @@ impl Executor {
             pages,
             answers,
             notified_classes: self.data.broker.notified_classes,
-        }))
+        };
+        let keys = self.awaited_keys(lock);
+        let is_tracked = self.range_table.version.allows(Feature::WaitersFirst)
+            && lock.keys.iter().any(|(key, _)| self.data.trackers.is_tracked(key));
+        Ok(if keys.is_empty() && !is_tracked {
+            Response::Granted(grant)
+        } else {
+            Response::Awaited { keys, is_tracked, grant }
+        })
+    }
+
+    /// The keys of a request for which blocked clients wait. Only the router knows whether its
+    /// commands must let those go first.
+    fn awaited_keys(&mut self, lock: &Lock) -> Vec<(Point, Precedence)> {
+        if !self.range_table.version.allows(Feature::WaitersFirst) {
+            return Vec::new();
+        }
+        let (woken, waiters) = (&mut self.locks.woken, &self.data.waiters);
+        let precedence = |(key, _): &(RecordKey, _)| {
+            if lock.options.is_delayed {
+                woken.note_delayed(key.point(), since_boot());
+            }
+            let waiting = || waiters.is_awaited(key).then_some(Precedence::Waiting);
+            Some((key.point(), woken.precedence(key.point()).or_else(waiting)?))
+        };
+        lock.keys.iter().filter_map(precedence).collect()
     }
 
     fn fetch(
@@ -250,7 +304,7 @@ impl Executor {
 
     /// Returns the encoded reply to a pub/sub command, without publishing anything.
     fn answer(&mut self, query: &PubSubCommand) -> Result<Bytes, NotRun> {
-        let result = self.stage_message(query);
+        let result = self.stage_command(query);
         self.data.broker.take_staged();
         let reply = match result {
             Err(NotRun::Failed(error)) => error.into_reply(),
@@ -261,7 +315,16 @@ impl Executor {
         Ok(encoded.freeze())
     }
 
-    pub(super) fn stage_message(&mut self, message: &PubSubCommand) -> Result<Reply, NotRun> {
+    /// Stages a message or an encoded keyspace event of a transaction.
+    pub(super) fn stage_message(&mut self, message: &PubSubCommand) -> Result<(), NotRun> {
+        match KeyEvent::from_command(&message.command) {
+            Some(event) => self.data.broker.stage_event(&event),
+            None => drop(self.stage_command(message)?),
+        }
+        Ok(())
+    }
+
+    fn stage_command(&mut self, message: &PubSubCommand) -> Result<Reply, NotRun> {
         let PubSubCommand { context, command } = message;
         let id = lookup(command.name()).map(|spec| spec.id);
         let id = id
@@ -280,12 +343,7 @@ impl Executor {
         now_ms: u64,
     ) -> Result<(Response, Wait), NotRun> {
         if let Request::Commit { messages, .. } = &request {
-            for message in messages {
-                match KeyEvent::from_command(&message.command) {
-                    Some(event) => self.data.broker.stage_event(&event),
-                    None => drop(self.stage_message(message)?),
-                }
-            }
+            messages.iter().try_for_each(|message| self.stage_message(message))?;
         }
         let origins = match &mut request {
             Request::Commit { origins, .. } | Request::Finish { origins, .. } => {
@@ -326,6 +384,6 @@ pub(super) fn decode_unit(command: &Command) -> Option<(TransactionId, Step)> {
     Step::decode(&command.arg_bytes(1).filter(|_| command.len() == 2)?)
 }
 
-fn step_error(error: StepError) -> CommandError {
+pub(super) fn step_error(error: StepError) -> CommandError {
     CommandError::limit(error.to_string())
 }

@@ -6,7 +6,7 @@ use planted::Bug;
 use receipts::SessionId;
 use resp::redis::Reply;
 use store::Durability;
-use transactions::units::{Answer, Standing, Step};
+use transactions::units::{Answer, Standing, Step, Vote};
 use transactions::{Outcome, Response, TransactionId};
 
 use super::transact::Prefetch;
@@ -27,14 +27,30 @@ impl Executor {
             return Err(DAMAGED.into());
         }
         let done = || Reply::Bulk(Response::Done.encode());
+        let at_once = |it: Response| CommandOutcome::ReplyLazily(Reply::Bulk(it.encode()), 0);
         let participant = &mut self.locks.participant;
         let (log, sessions) = self.data.writer.votes_and_receipts();
         let (standing, part_session) = match step {
             Step::Run(part) => return self.run_part(session, prefetch, id, part),
+            Step::Vote(ballot) => return self.run_ballot(session, id, ballot),
+            Step::Commit { receipts, request } => {
+                return self.run_step(session, prefetch, id, request, receipts);
+            }
+            Step::Settle { session, from } => return Ok(self.settle_forwarded(session, from)),
+            Step::Snapshot { ticket, at_ms } => {
+                return self.take_snapshot(session, id, ticket, at_ms).map(at_once);
+            }
+            Step::List(list) => return self.list_snapshot(prefetch, id, list).map(at_once),
             Step::Finish { outcome, is_durable, forgotten } => {
                 forgotten.into_iter().for_each(|id| participant.forget_unit(log, id, |_| false));
+                let vote = participant.vote_of(id);
+                let is_awaited = vote.is_some_and(|it| it.database_lock.is_some());
+                if vote.is_none() {
+                    // An earlier FINISH may still wait for its deliveries.
+                    self.deliveries().await_all();
+                }
                 let finished = self.finish_unit(id, outcome);
-                let publishes = self.data.broker.has_staged();
+                let publishes = is_awaited || self.data.broker.has_staged();
                 self.finish_publishing(finished.is_ok());
                 return finished.map(|()| self.once_finished(done(), is_durable, publishes));
             }
@@ -56,6 +72,7 @@ impl Executor {
             }
             if sessions.knows(part_session) { Standing::Missing } else { Standing::Forgotten }
         });
+        self.deliveries().await_all();
         let reply = Reply::Bulk(Response::Unit(Answer::Stands(standing)).encode());
         if planted::is(Bug::AnswerBeforeSync) {
             return Ok(CommandOutcome::Reply(reply, 0));
@@ -81,18 +98,24 @@ impl Executor {
         if let Some(vote) = participant.vote_of(id).filter(|_| is_committed) {
             transaction.stage_expiries(&vote.writes)?;
         }
-        let writes = participant.finish_unit(transaction.shard_data().writer.votes(), id, outcome);
+        let log = transaction.shard_data().writer.votes();
+        let Vote { writes, flush, receipts, .. } =
+            participant.finish_unit(log, id, outcome).unwrap_or_default();
         transaction.apply_writes(writes);
+        if let Some(flush) = flush {
+            self.apply_voted_flush(flush);
+        }
+        self.store_receipts(receipts);
         self.locks.last_finish = self.data.writer.last_batch();
         Ok(())
     }
 
-    /// No client waits for a FINISH, unless it publishes or serves a blocked client.
+    /// No client waits for a FINISH, unless it frees a database or has listeners.
     fn once_finished(&self, reply: Reply, is_durable: bool, publishes: bool) -> CommandOutcome {
         let batch = self.data.writer.last_batch();
         if !is_durable && self.store().durability() != Durability::Always {
             CommandOutcome::Reply(reply, batch)
-        } else if publishes || self.data.waiters.has_writes() {
+        } else if publishes || self.has_awaited_writes() {
             CommandOutcome::ReplyWhenDurable(reply, batch)
         } else {
             CommandOutcome::ReplyLazily(reply, batch)

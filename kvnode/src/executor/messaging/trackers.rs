@@ -44,6 +44,11 @@ impl Trackers {
         tracking.map(|(feed, _)| *feed)
     }
 
+    #[inline]
+    pub(crate) fn is_tracked(&self, key: &RecordKey) -> bool {
+        self.feeds_of(key).next().is_some()
+    }
+
     /// Notes a write by the client with the ID `origin`, which is 0 if it is unknown.
     #[inline]
     pub(crate) fn on_write(&mut self, key: &RecordKey, origin: impl FnOnce() -> u64) {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resp::redis::Awaited;
+use ring::Point;
 use router_protocol::attempt::{POLL_INTERVAL, WaiterId};
 use store::RecordKey;
 
@@ -60,6 +61,12 @@ impl Waiters {
         !self.written.is_empty()
     }
 
+    /// Whether a write to this key may wake a waiter.
+    #[inline]
+    pub(crate) fn is_awaited(&self, key: &RecordKey) -> bool {
+        self.queues.get(key).is_some_and(|all| all.values().any(|queue| !queue.sleeping.is_empty()))
+    }
+
     /// Registers a waiter that has found nothing. A known waiter keeps its place in the queues.
     pub(crate) fn register(
         &mut self,
@@ -104,12 +111,12 @@ impl Waiters {
         silent.into_iter().for_each(|id| self.remove(id));
     }
 
-    /// Returns the waiters to wake for the recorded writes, oldest first for each key.
-    /// `n_available` counts the elements that a key offers, and is 0 for a missing key.
+    /// Returns the waiters to wake for the recorded writes, oldest first for each key, and with
+    /// its point. `n_available` counts the elements that a key offers, and is 0 for a missing key.
     pub(crate) fn take_wakeups(
         &mut self,
         mut n_available: impl FnMut(&RecordKey, &Awaited) -> u64,
-    ) -> Vec<WaiterId> {
+    ) -> Vec<(WaiterId, Point)> {
         let mut woken = Vec::new();
         let mut written = std::mem::take(&mut self.written);
         written.dedup();
@@ -125,7 +132,7 @@ impl Waiters {
             for (id, n_elements) in chosen.collect::<Vec<_>>() {
                 self.dequeue(id);
                 self.allot(id, &key, n_elements);
-                woken.push(id);
+                woken.push((id, key.point()));
             }
         }
         woken

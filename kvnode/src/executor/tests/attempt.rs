@@ -129,7 +129,8 @@ fn only_the_entries_that_a_group_has_not_received_wake_its_consumers() {
         shard.call("XGROUP CREATE s g $");
         let mut feed =
             shard.block_six(&format!("XREADGROUP GROUP g c {count} BLOCK 0 STREAMS s >"));
-        (0..4).for_each(|_| drop(shard.call(&add)));
+        let entry = format!("redis.call('XADD','s','*','field','{}');", "x".repeat(900));
+        shard.call(&format!("EVAL {} 1 s", entry.repeat(4)));
         assert_eq!(shard.woken(&mut feed), Vec::from_iter(1..=n_woken), "{count}");
         shard.call(&add);
         assert_eq!(shard.woken(&mut feed), [n_woken + 1], "a slow waiter holds up no new entry");

@@ -1,5 +1,7 @@
 //! Pure. Tests a shard's part in transactions across shards.
 
+mod ballots;
+mod databases;
 mod exclusion;
 mod marked;
 mod persistence;
@@ -105,7 +107,7 @@ impl Fixture {
 
     pub(super) fn grant(&mut self, id: u64, lock: Lock) -> Grant {
         match self.step(id, &Request::Lock(lock)) {
-            Response::Granted(grant) => grant,
+            Response::Granted(grant) | Response::Awaited { grant, .. } => grant,
             other => panic!("not a grant: {other:?}"),
         }
     }

@@ -2,7 +2,7 @@
 
 use commands::{Change, Value};
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
-use transactions::Write;
+use transactions::{PubSubCommand, Write};
 
 use super::{Staged, Transaction};
 
@@ -16,6 +16,13 @@ impl Transaction<'_> {
     /// Whether any keyspace events are staged.
     pub(in crate::executor) fn has_events(&self) -> bool {
         self.staged.as_ref().is_some_and(|staged| !staged.events.is_empty())
+    }
+
+    /// Takes the staged keyspace events, encoded as the messages of a vote.
+    pub(in crate::executor) fn take_events(&mut self) -> Vec<PubSubCommand> {
+        let context = self.context;
+        let events = self.staged.iter_mut().flat_map(|staged| staged.events.drain(..));
+        events.map(|event| PubSubCommand { context, command: event.to_command() }).collect()
     }
 
     /// Takes the staged writes, in the order of their keys and without their versions.

@@ -19,7 +19,7 @@ use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::script_history::Fingerprint;
-use crate::commands::spanning::{Spanning, Stage};
+use crate::commands::spanning::{DatabaseRequest, Spanning, Stage};
 use crate::commands::walk::Walk;
 use crate::error_replies::{UNEXPECTED_REPLY, error_reply};
 use crate::routing::wait_reason::WaitReason;
@@ -210,6 +210,15 @@ impl PipelineEntry {
             Work::Gather(gather) => Some(ClientRequest::Command(gather.command())),
             Work::Spanning(spanning) => Some(spanning.request.clone()),
             _ => None,
+        }
+    }
+
+    /// What the request does with whole databases, if it locks any.
+    pub(crate) fn on_databases(&self) -> Option<&DatabaseRequest> {
+        if let Work::Spanning(spanning) = &self.work {
+            spanning.on_databases.as_ref()
+        } else {
+            None
         }
     }
 

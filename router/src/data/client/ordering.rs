@@ -22,7 +22,7 @@ use crate::commands::spanning::Stage;
 /// After this many refusals for a lock, a command queues for it as a transaction.
 const MAX_LOCK_REFUSALS: u32 = 3;
 /// A longer command for one shard never joins a transaction, which would copy it.
-const MAX_JOINING_BYTES: usize = 128 << 10;
+const MAX_JOINING_BYTES: usize = 512 << 10;
 /// A longer series of commands that need no transaction ends a run.
 const MAX_PLAIN_COMMANDS: usize = 256;
 

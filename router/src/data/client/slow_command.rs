@@ -62,9 +62,7 @@ fn reconstruct(id: Option<Id>, work: &Work) -> Option<Command> {
         Work::Gather(gather) => gather.command(),
         Work::Spanning(spanning) => spanning.command(),
         Work::Walk(_) if id == Some(Id::Script) => Command::new(&["SCRIPT", "FLUSH"]),
-        Work::Walk(walk) => Command::new(&Vec::from_iter(
-            [walk.name().as_bytes()].into_iter().chain(walk.pattern()),
-        )),
+        Work::Walk(walk) => walk.command(),
         Work::Blocking(blocking) => blocking.command.clone(),
         Work::Done(_) | Work::Task(_) | Work::Lookup { .. } => return None,
     };

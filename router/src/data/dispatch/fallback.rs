@@ -6,6 +6,7 @@ use super::DispatchContext;
 use super::send::SendResult;
 use super::spanning::request_of;
 use super::transaction::split;
+use crate::commands::spanning::DatabaseRequest;
 use crate::data::client::{ClientState, Work};
 use crate::error_replies::with_advice_to_split;
 
@@ -46,8 +47,9 @@ impl ClientState {
         Some(SendResult::Advanced)
     }
 
-    /// Sends a request as a read with marks, or to the one shard that owns its keys. Neither copies
-    /// records, so the limits of a transaction do not apply. Returns false if neither is possible.
+    /// Sends a request to the one shard that owns its keys, as a read with marks, or in parts under
+    /// a lock on its database. None of these copies records, so the limits of a transaction do not
+    /// apply. Returns false if none is possible.
     fn run_without_copies(
         &mut self,
         position: usize,
@@ -55,6 +57,20 @@ impl ClientState {
         ctx: &DispatchContext,
     ) -> bool {
         let Some((mut sender, entry)) = self.sender(position, ctx) else { return false };
-        sender.offer_to_shard(entry, request) || self.send_marked_parts(position, ctx)
+        if entry.on_databases().is_some() {
+            return false;
+        }
+        if sender.offer_to_shard(entry, request) || self.send_marked_parts(position, ctx) {
+            return true;
+        }
+        let Some((mut sender, entry)) = self.sender(position, ctx) else { return false };
+        let Work::Spanning(spanning) = &mut entry.work else { return false };
+        if !ctx.worker.transactions.suits_large(request) {
+            return false;
+        }
+        (spanning.too_large, spanning.on_databases) = (None, Some(DatabaseRequest::Large));
+        entry.enter_transaction();
+        sender.submit(request.clone(), Some(DatabaseRequest::Large));
+        true
     }
 }

@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use planted::Bug;
-use resp::redis::{Namespace, RESTORING, Reply};
+use resp::redis::{DATABASES, Namespace, RESTORING, Reply};
+use ring::Feature;
 use tokio::task::spawn_local;
 
 use super::DispatchContext;
@@ -13,6 +14,7 @@ use super::refusal::refusal;
 use super::send::{SendResult, Sender, complete_later};
 use super::spanning::request_of;
 use crate::commands::blocking::Step;
+use crate::commands::spanning::Spanning;
 use crate::data::client::{
     Action, ClientState, Conditions, Decision, PipelineEntry, Run, Start, Waiter, Work, decide,
 };
@@ -67,6 +69,7 @@ impl ClientState {
         loop {
             let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
             widen_if_scattered(entry, ctx.worker);
+            make_atomic(entry, ctx.worker);
             let conditions = Conditions {
                 routing: &self.routing,
                 version: self.thread.version.get(),
@@ -286,7 +289,7 @@ impl ClientState {
                 break;
             }
             entry.enter_transaction();
-            sender.submit(request);
+            sender.submit(request, entry.on_databases().cloned());
         }
         Ok(SendResult::Stalled)
     }
@@ -358,6 +361,19 @@ impl ClientState {
         worker.messaging.remove_waiter(waiter.id());
         waiter.shards().iter().for_each(|shard| worker.messaging.cancel(waiter.id(), shard));
         self.thread.router.blocked_clients.remove(self.session.id());
+    }
+}
+
+/// Makes a flush or a listing lock its databases, once the cluster is known to allow that.
+#[inline]
+fn make_atomic(entry: &mut PipelineEntry, worker: &Worker) {
+    if let Work::Walk(walk) = &entry.work
+        && entry.context.database < DATABASES
+        && worker.thread.allows(Feature::DatabaseLocks)
+        && let Some(kind) = walk.atomic()
+    {
+        entry.work = Work::Spanning(Box::new(Spanning::on_databases(walk.command(), kind)));
+        entry.wait = None;
     }
 }
 

@@ -47,7 +47,10 @@ pub(super) fn refusal(
 #[cold]
 fn refusal_if_closed(entry: &PipelineEntry, closed: Closed) -> Option<String> {
     // A flush is how a client gives up, and no client can read what it removes.
-    if entry.context.is_bulk || matches!(&entry.work, Work::Walk(walk) if walk.writes()) {
+    if entry.context.is_bulk
+        || matches!(entry.timing.command, Some(Id::FlushDb | Id::FlushAll))
+        || matches!(&entry.work, Work::Walk(walk) if walk.writes())
+    {
         return None;
     }
     let has_no_database = matches!(entry.work, Work::Task(_) | Work::Lookup { .. })

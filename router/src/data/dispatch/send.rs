@@ -16,7 +16,7 @@ use super::DispatchContext;
 use crate::commands::blocking::{BlockingCommand, Path};
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
-use crate::commands::spanning::Stage;
+use crate::commands::spanning::{DatabaseRequest, Stage};
 use crate::commands::walk::Walk;
 use crate::data::client::{
     DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
@@ -210,14 +210,15 @@ impl<'a> Sender<'a> {
     }
 
     /// Hands a request to the transaction service.
-    pub(super) fn submit(&mut self, request: Request) {
+    pub(super) fn submit(&mut self, request: Request, on_databases: Option<DatabaseRequest>) {
         let RequestContext { client, is_tracked, .. } = *request.context();
         let to = self.start_request(0);
         let track = is_tracked.then(|| -> Track {
             let worker = Rc::clone(self.ctx.worker);
             Box::new(move |key| worker.messaging.caches.track(client, [key].into_iter()))
         });
-        self.ctx.worker.transactions.submit(Submission { track, request: Arc::new(request), to });
+        let request = Arc::new(request);
+        self.ctx.worker.transactions.submit(Submission { request, to, track, on_databases });
     }
 
     /// Sends a spanning request to the shard that owns all its keys, which needs no
@@ -286,7 +287,7 @@ impl<'a> Sender<'a> {
         points().try_for_each(|point| connection(worker, point, false).map(drop))?;
         blocking.path = Path::Transaction;
         let body = Body::Attempt(mode, blocking.command.clone());
-        self.submit(worker.transactions.request(context, self.routing.key_hash(0), body));
+        self.submit(worker.transactions.request(context, self.routing.key_hash(0), body), None);
         Ok(())
     }
 

@@ -1,53 +1,48 @@
 //! Shell. One attempt at a batch, up to its commit: locks and fetches keys in rounds, and rehearses
 //! the requests after each.
 
+mod databases;
+mod locking;
 mod modes;
 mod scan;
 mod threads;
+mod votes;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use commands::Growth;
-use futures_util::future::try_join_all;
-use ring::{Point, RingRange};
-use runner::{Budget, Exchange, Finished, Needs, Progress, Rehearsal, Responses, Verdict};
+use ring::{DatabaseSet, Point};
+use runner::{Budget, Finished, Needs, Progress, Rehearsal, Responses, Verdict};
 use store::RecordKey;
 use tokio::time::{Instant, sleep, timeout};
 use transactions::{
-    Extent, Failure, Fetched, Grant, Lock, LockOptions, MAX_ITEMS, Part, Priority, RENEW_INTERVAL,
-    Request, Response, Ticket, TransactionId, write_bytes,
+    Failure, Lock, LockOptions, MAX_ITEMS, Part, Priority, RENEW_INTERVAL, Request, Response,
+    Ticket, TransactionId, write_bytes,
 };
 
 use super::Transactions;
+use super::candidacy::{may_yield, options};
 use super::cause::Cause;
 use super::commit::Commit;
-use super::job::Job;
-use super::link::{Answer, Fault, StepKind};
+use super::job::{Job, is_obsolete};
+use super::link::{Fault, Link, StepKind};
 use super::memory::{self, Reservation};
 use super::routes::{Peer, Routes, empty_lock};
 use super::scheduler::{Batch, HolderId, PATIENCE};
 use crate::error_replies::{MORE_MEMORY, error_reply};
 use crate::routing::table::ShardIndex;
-use modes::{Modes, yield_key};
-pub(super) use modes::{options, yields_to_nominees};
+pub(super) use databases::Conclusion;
+use modes::Modes;
+use votes::{Effects, Parts};
 
-/// The size of a record in a response, apart from its value.
-const ITEM_BYTES: usize = 64;
-/// The room for a page of unknown size. Most are smaller.
-const PAGE_BYTES: usize = 1_280;
 /// The memory for a declared key in all the structures of an attempt.
 const KEY_BYTES: usize = 512;
-/// A large rehearsal is expensive to repeat, so it waits longer for a shard.
-const PATIENCE_PER_MIB: Duration = Duration::from_millis(100);
-/// After this many failures, a batch no longer starts over unless it must.
-const MAX_YIELDS: u32 = 4;
 /// An attempt may go on fetching for this many times the limit on a script's CPU time.
 const MAX_TIME_FACTOR: u32 = 24;
 
@@ -86,16 +81,18 @@ enum Standing {
     Unasked,
     Locking,
     Locked(Ticket),
+    /// It has traded its ticket for a snapshot.
+    Listing,
 }
 
 /// The requests of one round.
 type Locks = BTreeMap<ShardIndex, Lock>;
 
-pub(super) struct Attempt<'a> {
+pub(super) struct Attempt<'a, 'batch> {
     pub(super) id: TransactionId,
     service: &'a Transactions,
     holder: HolderId,
-    pub(super) batch: &'a Batch<Job>,
+    pub(super) batch: &'batch Batch<Job>,
     priority: Priority,
     started: Instant,
     routes: Rc<Routes>,
@@ -105,13 +102,17 @@ pub(super) struct Attempt<'a> {
     withheld: RefCell<HashMap<Bytes, usize>>,
     options: LockOptions,
     modes: RefCell<Modes>,
+    /// The databases that it has locked in order to list them.
+    listed: Cell<DatabaseSet>,
+    /// Whether a client caches one of its keys.
+    pub(super) is_tracked: Cell<bool>,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a, 'batch> Attempt<'a, 'batch> {
     pub(super) fn new(
         service: &'a Transactions,
         holder: HolderId,
-        batch: &'a Batch<Job>,
+        batch: &'batch Batch<Job>,
         priority: Priority,
     ) -> Self {
         let routes = service.routes();
@@ -127,6 +128,8 @@ impl<'a> Attempt<'a> {
             withheld: RefCell::default(),
             options: options(service, batch),
             modes: RefCell::new(Modes::of(batch)),
+            is_tracked: Cell::new(false),
+            listed: Cell::default(),
         }
     }
 
@@ -142,8 +145,37 @@ impl<'a> Attempt<'a> {
     fn tickets(&self) -> impl Iterator<Item = (ShardIndex, &Peer, Ticket)> {
         self.shards().filter_map(|(index, peer, standing)| match standing {
             Standing::Locked(ticket) => Some((index, peer, ticket)),
-            Standing::Unasked | Standing::Locking => None,
+            Standing::Unasked | Standing::Locking | Standing::Listing => None,
         })
+    }
+
+    /// A part without writes for each ticket.
+    fn parts(&self) -> Parts {
+        Parts::from_iter(self.tickets().map(|(index, peer, ticket)| {
+            let shard = Some(peer.clone());
+            (index, Part { shard, ticket, writes: Vec::new(), growth: Growth::None })
+        }))
+    }
+
+    fn peer(&self, shard: ShardIndex) -> Result<&Peer, AbortReason> {
+        self.routes.peers.get(shard as usize).ok_or_else(internal_error)
+    }
+
+    fn stop_renewing(&self) {
+        self.tickets()
+            .for_each(|(index, ..)| self.standings[index as usize].set(Standing::Listing));
+    }
+
+    fn check_wanted(&self) -> Result<(), AbortReason> {
+        let is_obsolete = self.jobs().any(|job| is_obsolete(self.service, job));
+        if is_obsolete { Err(AbortReason::Obsolete) } else { Ok(()) }
+    }
+
+    /// Sends a step that changes no key, and waits for its response for a limited time.
+    async fn call(&self, link: &Rc<Link>, frame: Bytes) -> Result<Response, Fault> {
+        let answer = timeout(self.patience(), link.send(self.id, frame, StepKind::Other));
+        let result = answer.await.map_err(|_| link.silence())?.result;
+        result.map_err(|(Failure::Refused(fault) | Failure::Unknown(fault))| fault)
     }
 
     /// Whether starting over voluntarily cannot starve a request.
@@ -182,11 +214,11 @@ impl<'a> Attempt<'a> {
         Commit::abort(asked.map(|(_, peer, _)| Some(peer.clone())).collect())
     }
 
-    /// Returns the requests' results, and the commit without which they do not count.
+    /// Returns the requests' results, which count only once the effects are committed.
     pub(super) async fn rehearse(
         &self,
         memory: &mut Reservation,
-    ) -> Result<(Vec<Verdict>, Commit), AbortReason> {
+    ) -> Result<(Vec<Verdict>, Effects), AbortReason> {
         let Transactions { thread, hints, .. } = self.service;
         let budget = self.budget();
         let requests = self.jobs().map(|job| Arc::clone(&job.request)).collect();
@@ -229,10 +261,7 @@ impl<'a> Attempt<'a> {
         for (index, key) in tracked {
             self.batch.entries[index].job.track.iter().for_each(|track| track(key.key()));
         }
-        let mut parts = BTreeMap::from_iter(self.tickets().map(|(index, peer, ticket)| {
-            let shard = Some(peer.clone());
-            (index, Part { shard, ticket, writes: Vec::new(), growth: Growth::None })
-        }));
+        let mut parts = self.parts();
         for (key, write, growth) in writes {
             let part = self.routes.index(key.point()).and_then(|index| parts.get_mut(&index));
             let part = part.ok_or_else(internal_error)?;
@@ -242,8 +271,8 @@ impl<'a> Attempt<'a> {
         let frame_bytes: usize = parts.values().flat_map(|it| &it.writes).map(write_bytes).sum();
         reserve(memory, rehearsal_bytes + frame_bytes)?;
         let message_key = self.jobs().find_map(|job| job.request.message_key());
-        let home = message_key.and_then(|key| parts.remove(&self.routes.index(key.point())?));
-        Ok((verdicts, Commit::with_home(home, parts.into_values().collect(), messages, origins)))
+        let publisher = message_key.and_then(|key| self.routes.index(key.point()));
+        Ok((verdicts, Effects { parts, publisher, messages, origins }))
     }
 
     /// Gets what a rehearsal needs, which holds `held_bytes` of memory. It is `None` while it waits
@@ -258,6 +287,9 @@ impl<'a> Attempt<'a> {
         self.check_deadline()?;
         let budget = self.budget();
         let scans = std::mem::take(&mut needs.scans);
+        if !scans.is_empty() {
+            Box::pin(self.lock_listed(&scans)).await?;
+        }
         let mut locks = self.divide(needs, rehearsal)?;
         let spare_bytes = (memory.free_bytes / 2).min(budget.max_fetched_bytes / 8);
         let n_bytes = held_bytes + self.size(&mut locks, spare_bytes);
@@ -300,163 +332,11 @@ impl<'a> Attempt<'a> {
         }
         Ok(())
     }
-
-    /// Divides what a round needs among the shards.
-    fn divide(&self, needs: Needs, rehearsal: Option<&Rehearsal>) -> Result<Locks, AbortReason> {
-        let mut locks = Locks::new();
-        let new_lock = |shard: &ShardIndex| self.new_lock(*shard);
-        let owner = |key: &RecordKey| {
-            self.routes.index(key.point()).ok_or_else(|| AbortReason::Blocked {
-                key: key.clone(),
-                cause: Some(self.routes.unowned(key.point())),
-                requests: needing(rehearsal, |point| self.routes.index(point).is_none()),
-            })
-        };
-        for (key, extent) in needs.keys {
-            locks.entry(owner(&key)?).or_insert_with_key(new_lock).keys.push((key, extent));
-        }
-        for key in needs.watched {
-            locks.entry(owner(&key)?).or_insert_with_key(new_lock).watched.push(key);
-        }
-        for key in needs.pages {
-            locks.entry(owner(&key)?).or_insert_with_key(new_lock).pages.push(key);
-        }
-        let involved = locks.keys().copied().chain(self.tickets().map(|(index, ..)| index)).next();
-        let any = involved.map_or_else(|| self.random_shard(), Ok)?;
-        locks.entry(any).or_insert_with_key(new_lock).queries = needs.queries;
-        locks.values_mut().for_each(|lock| self.mark_shared(lock));
-        Ok(locks)
-    }
-
-    /// The shard that tells the time to a batch without keys. If it is down, a retry draws again.
-    fn random_shard(&self) -> Result<ShardIndex, AbortReason> {
-        let point = Point(u128::from(self.service.random()) << u64::BITS);
-        self.routes.index(point).ok_or_else(|| AbortReason::Retry(self.routes.unowned(point)))
-    }
-
-    /// Limits the responses to what is expected, plus `spare_bytes`. Returns their total.
-    fn size(&self, locks: &mut Locks, spare_bytes: usize) -> usize {
-        let withheld = self.withheld.borrow();
-        let known = |key: &RecordKey| withheld.get(key.as_bytes()).copied();
-        let share = spare_bytes / locks.len().max(1);
-        for lock in locks.values_mut() {
-            let whole = lock.keys.iter().filter(|(_, extent)| *extent == Extent::Whole);
-            let values = whole.filter_map(|(key, _)| known(key));
-            let pages = lock.pages.iter().map(|page| known(page).unwrap_or(PAGE_BYTES));
-            let n_items = keys_of(lock).count() + lock.queries.len();
-            lock.max_bytes = share + n_items * ITEM_BYTES + values.chain(pages).sum::<usize>();
-        }
-        locks.values().map(|lock| lock.max_bytes).sum()
-    }
-
-    /// Sends a round's locks. It locks nothing if one of its shards is known to be unavailable.
-    async fn lock(
-        &self,
-        locks: Locks,
-        held_bytes: usize,
-        rehearsal: Option<&Rehearsal>,
-    ) -> Result<Responses, AbortReason> {
-        let patience = self.patience() + PATIENCE_PER_MIB * (held_bytes >> 20) as u32;
-        let now = self.service.thread.now();
-        for (shard, lock) in &locks {
-            let checked = self.routes.peers[*shard as usize].check(patience, now);
-            checked.map_err(|cause| self.blame(*shard, lock, cause.into(), rehearsal))?;
-        }
-        let asking = locks.iter().map(|(shard, lock)| self.ask(*shard, lock, rehearsal));
-        let Ok(grants) = timeout(patience, try_join_all(asking)).await else {
-            let late = self.shards().find(|(.., standing)| matches!(standing, Standing::Locking));
-            let (shard, peer, _) = late.ok_or_else(internal_error)?;
-            let (cause, range) = peer.delay_of(self.id);
-            if cause == Cause::Locked {
-                self.service.record_conflict(keys_in(&locks[&shard], range));
-            }
-            let fault = Fault::Transient(cause, range);
-            return Err(self.blame(shard, &locks[&shard], fault, rehearsal));
-        };
-        let mut responses = Responses::default();
-        for (lock, (grant, interval)) in locks.into_values().zip(grants?) {
-            let keys = lock.keys.iter().map(|(key, _)| key).zip(&grant.records);
-            for (key, record) in keys.chain(lock.pages.iter().zip(&grant.pages)) {
-                if let Fetched::Header(header) = record {
-                    self.withheld.borrow_mut().insert(key.as_bytes().clone(), header.value_bytes);
-                }
-            }
-            responses.exchanges.push(Exchange { lock, grant, interval });
-        }
-        Ok(responses)
-    }
-
-    async fn ask(
-        &self,
-        shard: ShardIndex,
-        lock: &Lock,
-        rehearsal: Option<&Rehearsal>,
-    ) -> Result<(Grant, Range<Duration>), AbortReason> {
-        let clock = &self.service.thread.clock;
-        let sent_at = clock.monotonic();
-        let standing = &self.standings[shard as usize];
-        standing.set(Standing::Locking);
-        let link = &self.routes.peers[shard as usize].locks;
-        let yields = rehearsal.is_some() && self.yields_to_nominees();
-        let kind = if yields { StepKind::YieldingLock } else { StepKind::Other };
-        let Answer { result, contended, nominations } =
-            link.send(self.id, lock.encode(self.id, link.version()), kind).await;
-        self.service.learn(&nominations);
-        if let Some(point) = contended {
-            self.service.record_conflict(keys_of(lock).filter(|key| key.point() == point));
-        }
-        let is_foreign = |point| self.service.directory.borrow().is_foreign(point);
-        match result {
-            Ok(Response::Granted(grant)) => {
-                standing.set(Standing::Locked(grant.ticket));
-                Ok((grant, sent_at..clock.monotonic()))
-            }
-            Ok(Response::Queued(_))
-                if let Some(key) = keys_of(lock).find(|key| is_foreign(key.point())) =>
-            {
-                Err(yield_key(key, rehearsal))
-            }
-            Ok(_) => Err(AbortReason::Retry(Cause::Conflicts)),
-            Err(Failure::Refused(fault) | Failure::Unknown(fault)) => {
-                Err(self.blame(shard, lock, fault, rehearsal))
-            }
-        }
-    }
-
-    /// Finds the requests that a shard's fault concerns.
-    fn blame(
-        &self,
-        shard: ShardIndex,
-        lock: &Lock,
-        fault: Fault,
-        rehearsal: Option<&Rehearsal>,
-    ) -> AbortReason {
-        let Fault::Transient(cause, range) = fault else { return fault.into() };
-        let requests = needing(rehearsal, |point| {
-            range.contains(point) && self.routes.index(point) == Some(shard)
-        });
-        match keys_in(lock, range).next().filter(|_| !requests.is_empty()) {
-            Some(key) => AbortReason::Blocked { key: key.clone(), cause: Some(cause), requests },
-            None => AbortReason::Retry(cause),
-        }
-    }
-}
-
-fn may_yield(batch: &Batch<Job>) -> bool {
-    batch.entries.iter().all(|entry| entry.job.n_failures < MAX_YIELDS)
 }
 
 /// See [`Rehearsal::needing`]. On another thread, a rehearsal waits only for its first request.
 fn needing(rehearsal: Option<&Rehearsal>, matches: impl Fn(Point) -> bool) -> Vec<usize> {
     rehearsal.map_or_else(|| vec![0], |rehearsal| rehearsal.needing(matches))
-}
-
-fn keys_of(lock: &Lock) -> impl Iterator<Item = &RecordKey> {
-    lock.keys.iter().map(|(key, _)| key).chain(&lock.watched).chain(&lock.pages)
-}
-
-fn keys_in(lock: &Lock, range: RingRange) -> impl Iterator<Item = &RecordKey> {
-    keys_of(lock).filter(move |key| range.contains(key.point()))
 }
 
 fn reserve(memory: &mut Reservation, n_bytes: usize) -> Result<(), AbortReason> {

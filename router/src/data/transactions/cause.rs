@@ -15,6 +15,8 @@ pub(super) enum Cause {
     Locked,
     /// Its attempts lose their locks.
     Conflicts,
+    /// A shard takes no votes for now.
+    Declined,
     /// The router has no memory for the copies.
     Memory,
     /// Other transactions occupy the threads for long work.
@@ -39,6 +41,9 @@ impl Cause {
                 "the transaction kept losing its locks".to_owned(),
                 "give its keys a common hash tag",
             ),
+            Self::Declined => {
+                ("a shard is busy with a backup, a handoff or eviction".to_owned(), CHECK_STATUS)
+            }
             Self::Memory => {
                 ("the router has no memory for the transaction".to_owned(), MORE_MEMORY)
             }

@@ -7,16 +7,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{Either, OptionFuture};
 use ring::Point;
 use shard_api::view::AbandonedTransaction;
 use shell::backoff::Backoff;
 use tokio::time::sleep;
+use transactions::forwarding::Receipt;
+use transactions::units::Step;
 use transactions::{ABANDONED_AFTER, CommitOutcome, Failure, Request, Response, TransactionId};
 
 use super::Transactions;
 use super::cause::Cause;
-use super::link::Fault;
+use super::link::{Fault, StepKind};
 use super::routes::Peer;
 use crate::routing::wait_reason::WaitReason;
 
@@ -39,11 +41,17 @@ pub(super) struct Committer<'a> {
     commit: Commit,
     /// The name of the shard to which COMMIT was sent.
     pub(super) home: Option<Arc<str>>,
+    receipts: Vec<Receipt>,
 }
 
 impl<'a> Committer<'a> {
     pub(super) const fn new(service: &'a Transactions, id: TransactionId, commit: Commit) -> Self {
-        Self { service, id, commit, home: None }
+        Self { service, id, commit, home: None, receipts: Vec::new() }
+    }
+
+    /// Has COMMIT store the receipts of forwarded requests.
+    pub(super) fn carry(&mut self, receipts: Vec<Receipt>) {
+        self.receipts = receipts;
     }
 
     /// Runs until the outcome is known, or the home shard has been unavailable for too long.
@@ -97,7 +105,14 @@ impl<'a> Committer<'a> {
         if let (Some(peer), Request::Commit { .. }) = requests.first()? {
             self.home = Some(Arc::clone(&peer.shard().name));
         }
-        let send = |(peer, request): (Option<Peer>, Request)| Some(peer?.send(self.id, &request));
+        let send = |(peer, request): (Option<Peer>, Request)| {
+            let peer = peer?;
+            if self.receipts.is_empty() || !matches!(request, Request::Commit { .. }) {
+                return Some(Either::Left(peer.send(self.id, &request)));
+            }
+            let step = Step::Commit { receipts: std::mem::take(&mut self.receipts), request };
+            Some(Either::Right(peer.durable.send(self.id, step.encode(self.id), StepKind::Commit)))
+        };
         let answers: Vec<_> = requests.into_iter().map(send).collect();
         Some(async {
             let mut results = Vec::with_capacity(answers.len());

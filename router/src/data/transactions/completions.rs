@@ -19,7 +19,7 @@ pub(super) fn in_doubt(
     let mut completions = Completions::new();
     let mut writer = None;
     for (index, entry) in entries.iter().enumerate().rev() {
-        let error = if index < n_run && !entry.job.request.is_read_only() {
+        let error = if index < n_run && entry.job.writes() {
             writer = Some(entry.client);
             service.thread.counters.outcomes_unknown.add(1);
             Some(outcome_unknown(home))
@@ -50,6 +50,7 @@ pub(super) fn finish(
         };
         if let Completion::Ran(reply) = &completion {
             service.backlogs.borrow_mut().record(&entry.job.request, reply);
+            service.forecast.borrow_mut().record_replies(entry.job.n_long_replies, reply.len());
         }
         completed.push((entry, completion));
     }

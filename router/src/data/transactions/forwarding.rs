@@ -17,6 +17,7 @@ mod nominee;
 mod origin;
 mod packing;
 mod relay;
+mod settlement;
 
 pub(super) use directory::Directory;
 pub(super) use origin::{Calls, MAX_RUN_BYTES};

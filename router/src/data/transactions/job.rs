@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
-use ring::Point;
+use ring::{KeyHash, Point};
 use runner::Request;
+use shell::clock::since_boot;
+use tokio::time::Instant;
 use transactions::forwarding::RunId;
 use transactions::{LockMode, Priority};
 
 use super::cause::Cause;
-use super::scheduler::{Entry, PATIENCE, Sharing};
+use super::scheduler::{Entry, MAX_UNIT_REPLY_BYTES, PATIENCE, Sharing};
 use super::{Track, Transactions};
+use crate::commands::spanning::DatabaseRequest;
 use crate::data::upstream::Destination;
 
 /// After this many conflicts, a request takes only exclusive locks, which expiry cannot revoke.
@@ -55,6 +58,16 @@ pub(super) struct Job {
     pub(super) is_idle: bool,
     /// Whether another worker may run it.
     pub(super) may_be_forwarded: bool,
+    /// Set if it locks whole databases instead of keys.
+    pub(super) on_databases: Option<DatabaseRequest>,
+    /// False once the shards have not voted for it, so that a home decides.
+    pub(super) may_vote: bool,
+    /// Whether it has had to let blocked clients go first.
+    pub(super) is_delayed: bool,
+    /// Whether it is about to do so again.
+    pub(super) stands_back: bool,
+    /// How many of its replies, or of their elements, may be long.
+    pub(super) n_long_replies: usize,
 }
 
 impl Job {
@@ -75,6 +88,11 @@ impl Job {
             has_waited: false,
             is_idle: false,
             may_be_forwarded: false,
+            on_databases: None,
+            may_vote: true,
+            is_delayed: false,
+            stands_back: false,
+            n_long_replies: 0,
         }
     }
 
@@ -85,10 +103,39 @@ impl Job {
         is_granted
     }
 
+    /// Whether it may write or publish.
+    pub(super) fn writes(&self) -> bool {
+        matches!(self.on_databases, Some(DatabaseRequest::Flush { .. }))
+            || !self.request.is_read_only()
+    }
+
     /// All the keys that it is known to use.
     pub(super) fn points(&self) -> impl Iterator<Item = Point> {
-        self.request.keys().iter().map(|key| key.point()).chain(self.undeclared.iter().copied())
+        let declared = if self.on_databases.is_some() { &[] } else { self.request.keys() };
+        declared.iter().map(|key| key.point()).chain(self.undeclared.iter().copied())
     }
+}
+
+/// Whether the client has given up on a request that is waiting. That makes it obsolete.
+pub(super) fn is_abandoned(job: &Job, waiting_since: Instant) -> bool {
+    matches!(&job.origin, Origin::Client(to) if to.client.refusal_of(waiting_since).is_some())
+}
+
+/// Whether the client has gone or has lost an earlier command, the request must return to the
+/// worker that has forwarded it, or its keys have other points by now.
+pub(super) fn is_obsolete(service: &Transactions, job: &Job) -> bool {
+    let hash = job.request.hash();
+    hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
+        || match &job.origin {
+            Origin::Client(to) => to.client.state.borrow_mut().has_abandoned_requests(),
+            Origin::Worker(run) => {
+                service.thread.is_draining.get()
+                    || !service.ledger.borrow().may_commit(*run, 0, since_boot())
+                    // Its origin would not ask all the shards on which it might commit.
+                    || (service.ledger.borrow().receipts_of(*run))
+                        .is_some_and(|it| it.shards != service.routes.borrow().digest)
+            }
+        }
 }
 
 impl Transactions {
@@ -107,15 +154,22 @@ impl Transactions {
         job.is_idle = self.backlogs.borrow().is_idle(&job.request);
         let only_looks = job.request.is_read_only()
             || job.request.is_tentative() && !self.expects_element(&job) && self.may_share(&job);
+        let long = job.request.calls().filter(|it| !it.spec.has_short_reply(it.command));
+        job.n_long_replies = long.map(|call| call.keys.len()).sum();
+        let reply_bytes = job.n_long_replies * self.forecast.borrow().reply_bytes();
+        let is_alone = job.on_databases.is_some();
         let mut entry = Entry {
             client,
             exclusive: Vec::new(),
             shared: Vec::new(),
             shards,
             n_bytes: job.request.n_bytes() - job.request.script_bytes(),
-            mode: LockMode::Soft,
-            sharing: Sharing::SameShards,
-            may_be_unit: self.suits_unit(&job, &routes),
+            reply_bytes,
+            mode: if is_alone { LockMode::Shared } else { LockMode::Soft },
+            sharing: if is_alone { Sharing::Nobody } else { Sharing::SameShards },
+            may_be_unit: !is_alone
+                && reply_bytes <= MAX_UNIT_REPLY_BYTES
+                && self.suits_unit(&job, &routes),
             delayed_since: None,
             job,
         };
@@ -145,6 +199,9 @@ impl Transactions {
     /// Raises a request's mode to at least `min_mode`, and decides which keys it locks exclusively.
     pub(super) fn plan_locks(&self, entry: &mut Entry<Job>, min_mode: LockMode) {
         let Entry { job, mode, exclusive, shared, may_be_unit, .. } = entry;
+        if job.on_databases.is_some() {
+            return;
+        }
         // A part locks the keys of every write command, whatever is predicted.
         let is_predicted = !(*may_be_unit && self.tries_units()) || job.request.has_script();
         let may_share = self.may_share(job);

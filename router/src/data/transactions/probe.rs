@@ -99,7 +99,7 @@ impl Probe<'_> {
         };
         Committer::new(service, id, Commit::abort(vec![Some(peer)])).clean_up().await;
         match result {
-            Ok(Response::Granted(_)) => Ok(()),
+            Ok(Response::Granted(_) | Response::Awaited { .. }) => Ok(()),
             Ok(Response::Queued(_)) if service.directory.borrow().is_foreign(self.key.point()) => {
                 Ok(())
             }

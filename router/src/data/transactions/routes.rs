@@ -21,6 +21,8 @@ use crate::routing::wait_reason::WaitReason;
 pub(super) struct Peer {
     pub(super) locks: Rc<Link>,
     pub(super) durable: Rc<Link>,
+    /// For the scans of snapshots, which would delay the other steps.
+    pub(super) scans: Rc<Link>,
 }
 
 impl PartialEq for Peer {
@@ -34,13 +36,13 @@ impl Peer {
         self.locks.shard()
     }
 
-    pub(super) fn links(&self) -> [&Rc<Link>; 2] {
-        [&self.locks, &self.durable]
+    pub(super) fn links(&self) -> [&Rc<Link>; 3] {
+        [&self.locks, &self.durable, &self.scans]
     }
 
     /// See [`Link::check`].
     pub(super) fn check(&self, patience: Duration, now: Instant) -> Result<(), Cause> {
-        self.links().into_iter().try_for_each(|link| link.check(patience, now))
+        [&self.locks, &self.durable].into_iter().try_for_each(|link| link.check(patience, now))
     }
 
     /// Why an attempt's LOCK has no answer yet, and which of its keys that concerns.
@@ -83,6 +85,8 @@ pub(super) struct Routes {
     pub(super) table: Arc<Table>,
     /// In the order of the table's shards.
     pub(super) peers: Vec<Peer>,
+    /// Two routers that know the same shards have the same digest.
+    pub(super) digest: u128,
 }
 
 impl Routes {
@@ -94,9 +98,12 @@ impl Routes {
             let link = |commits| {
                 Link::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread), commits)
             };
-            known.cloned().unwrap_or_else(|| Peer { locks: link(false), durable: link(true) })
+            let new = || Peer { locks: link(false), durable: link(true), scans: link(false) };
+            known.cloned().unwrap_or_else(new)
         };
-        Self { peers: table.shards.iter().map(peer).collect(), table }
+        let incarnations = table.shards.iter().filter_map(|shard| shard.incarnation);
+        let digest = incarnations.fold(0, |digest, it| digest ^ it.0);
+        Self { peers: table.shards.iter().map(peer).collect(), table, digest }
     }
 
     /// The shard that claims a point.

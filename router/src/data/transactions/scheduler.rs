@@ -18,7 +18,7 @@ use super::cause::Cause;
 mod grouping;
 
 use grouping::Grouping;
-pub(super) use grouping::MAX_BATCH_REQUESTS;
+pub(super) use grouping::{MAX_BATCH_REQUESTS, MAX_UNIT_REPLY_BYTES};
 
 /// A wait beyond this is not ordinary contention, and must not spread to other requests.
 pub(super) const PATIENCE: Duration = Duration::from_millis(250);
@@ -46,6 +46,8 @@ pub(super) struct Entry<T> {
     /// One bit for each shard that owns a declared key.
     pub(super) shards: u128,
     pub(super) n_bytes: usize,
+    /// The expected size of its reply, unless that is short.
+    pub(super) reply_bytes: usize,
     /// The strongest kind of lock that it needs.
     pub(super) mode: LockMode,
     pub(super) sharing: Sharing,

@@ -4,36 +4,34 @@
 mod division;
 mod ending;
 mod forecast;
+mod voting;
 
-use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
-use planted::Bug;
 use ring::Feature;
+use runner::Request;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
 use transactions::units::{
-    Answer, Decline, Executed, MAX_MEMBERS, Member, Part, Roster, Standing, Step, Tally,
-    VOTING_PERIOD, Verdict,
+    Decline, MAX_MEMBERS, Member, Part, Roster, Step, VOTING_PERIOD, Verdict,
 };
-use transactions::{Failure, Outcome, Priority, Response, TransactionId};
+use transactions::{Outcome, Priority, TransactionId};
 
-use super::attempt::{options, yields_to_nominees};
+use super::candidacy::{options, yields_to_nominees};
 use super::completions::{Completions, finish, in_doubt};
 use super::job::Job;
-use super::link::{self, StepKind};
+use super::link::StepKind;
 use super::memory::Reservation;
 use super::routes::Routes;
 use super::scheduler::{Batch, Entry, HolderId, PATIENCE};
 use super::{Completion, Transactions};
 use crate::commands::script_history::Fingerprint;
-use division::Division;
+pub(super) use division::Division;
 pub(super) use ending::Forgotten;
-use ending::Silence;
+use ending::Order;
 pub(super) use forecast::Forecast;
+pub(super) use voting::{Unit, roster};
 
 /// After this many units that were late or met locks, a request queues for its keys instead.
 const MAX_ATTEMPTS: u8 = 3;
@@ -41,6 +39,8 @@ const MAX_ATTEMPTS: u8 = 3;
 const MAX_SCRIPT_BYTES: usize = 4 << 10;
 /// A shard might decline a larger request, after it has delayed the other units on its connection.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
+/// The most that the replies of a part may take, so that they fit into its receipt.
+const MAX_PART_REPLY_BYTES: usize = receipts::MAX_REPLY_BYTES / 16 * 15;
 
 impl Transactions {
     /// Whether new batches should be units if they can.
@@ -67,6 +67,13 @@ impl Transactions {
                     && is_known_script())
     }
 
+    /// Whether the shards can execute a request that is too large for a transaction.
+    pub(crate) fn suits_large(&self, request: &Request) -> bool {
+        let routes = self.routes();
+        self.thread.allows(Feature::DatabaseLocks)
+            && division::can_divide_large(request, |point| routes.index(point))
+    }
+
     /// Learns from a transaction which scripts are quick enough for units.
     pub(super) fn observe_scripts(&self, entries: &[Entry<Job>]) {
         for (script, job) in scripts_of(entries) {
@@ -80,20 +87,6 @@ fn scripts_of(entries: &[Entry<Job>]) -> impl Iterator<Item = (Fingerprint, &Job
     jobs.filter_map(|job| Some((Fingerprint::of(job.request.body().commands(), false)?, job)))
 }
 
-/// A unit whose parts have been sent.
-struct Unit<'a> {
-    service: &'a Transactions,
-    id: TransactionId,
-    roster: Roster,
-    sent_at: Duration,
-    tally: Tally,
-    /// The results of each member that has voted.
-    results: Vec<Option<Vec<Executed>>>,
-    /// Whether each member is known not to have voted.
-    has_refused: Vec<bool>,
-    decline: Option<Decline>,
-}
-
 /// Runs a batch whose requests were all still wanted at `now`, on the router's monotonic clock.
 pub(super) async fn run(
     service: &Transactions,
@@ -103,16 +96,17 @@ pub(super) async fn run(
     mut memory: Reservation,
 ) {
     let routes = service.routes();
-    let Some((roster, mut division)) = plan(service, &routes, &batch.entries, &mut memory) else {
+    let planned = plan(service, &routes, &batch.entries, &mut memory);
+    let Some((roster, mut division, reply_bytes)) = planned else {
         return leave_to_transaction(service, holder, batch.entries);
     };
 
     let id = TransactionId(service.random());
     let candidate = options(service, &batch).candidate;
-    let patience = service.forecast.borrow().patience();
-    let is_atomic = division.is_atomic();
+    let (patience, is_atomic) = (service.forecast.borrow().patience(), division.is_atomic());
     let mut answers = FuturesUnordered::new();
-    let shares = division.take_shares(memory.free_bytes);
+    let mut receipts = service.receipts_in_unit(&batch.entries, &division);
+    let shares = division.take_shares(reply_bytes, MAX_PART_REPLY_BYTES);
     for (member, (share, Member { incarnation, .. })) in shares.zip(&roster.members).enumerate() {
         let part = Part {
             roster: roster.clone(),
@@ -125,6 +119,8 @@ pub(super) async fn run(
             documents: service.thread.router.settings.documents(),
             max_reply_bytes: share.max_reply_bytes,
             commands: share.commands,
+            receipts: receipts.get_mut(member).map(std::mem::take).unwrap_or_default(),
+            ticket: None,
         };
         let link = &routes.peers[share.shard as usize].durable;
         let answer = link.send(id, Step::Run(part).encode(id), StepKind::Commit);
@@ -134,13 +130,13 @@ pub(super) async fn run(
     let mut unit = Unit::new(service, id, roster, now);
     let verdict = unit.decide(&mut answers, PATIENCE + patience).await;
     let (roster, has_refused) = (unit.roster.clone(), unit.has_refused.clone());
-    let (published, is_published) = oneshot::channel();
+    let (sender, is_published) = oneshot::channel();
+    let (order, published) = unit.finishing_order(division.publisher, sender);
     // FINISH goes first, so that it arrives before the next request for its keys.
     let finishing = async {
-        let published = published;
+        let _published = published;
         if let (Verdict::Decided(outcome), 2..) = (verdict, roster.members.len()) {
-            let published = division.publisher.map(|member| (member, published));
-            service.finish_own(id, &roster, &has_refused, (outcome, is_atomic), published).await;
+            service.finish_own(id, &roster, &has_refused, (outcome, is_atomic), order).await;
         }
     };
     let completing = async {
@@ -150,12 +146,12 @@ pub(super) async fn run(
             Verdict::Decided(Outcome::Committed) => {
                 // Recovery may have committed the unit, and the receipts then have its replies.
                 unit.record_all(&mut answers).await;
-                if division.publisher.is_some() {
+                if unit.has_listeners.contains(&true) || division.publisher.is_some() {
                     await_messages(service, holder, is_published).await;
                 }
-                unit.after_commit(&entries, &division, &routes, priority)
+                unit.after_commit(&entries, &division, priority)
             }
-            Verdict::Unknown => unit.in_doubt(&entries, &routes),
+            Verdict::Unknown => unit.in_doubt(&entries),
         };
         finish(service, holder, entries, completions);
         drop(memory);
@@ -163,17 +159,21 @@ pub(super) async fn run(
     join(finishing, completing).await;
 }
 
-/// Divides the requests among their shards, and reserves the memory for that.
+/// Divides the requests among their shards, and reserves the memory for that. Also returns the room
+/// for long replies, in bytes.
 fn plan(
     service: &Transactions,
     routes: &Routes,
     entries: &[Entry<Job>],
     memory: &mut Reservation,
-) -> Option<(Roster, Division)> {
+) -> Option<(Roster, Division, usize)> {
     let requests = entries.iter().map(|entry| &*entry.job.request);
     let division = Division::of(requests, |point| routes.index(point))?;
-    let roster = roster(routes, &division, service)?;
-    memory.try_grow(division.n_bytes()).then_some((roster, division))
+    let roster = roster(routes, division.shards(), service).ok()?;
+    let expected_bytes = 2 * entries.iter().map(|entry| entry.reply_bytes).sum::<usize>();
+    let fits =
+        roster.members.len() <= MAX_MEMBERS && memory.try_grow(division.n_bytes() + expected_bytes);
+    fits.then_some((roster, division, expected_bytes.max(memory.free_bytes)))
 }
 
 fn leave_to_transaction(service: &Transactions, holder: HolderId, mut entries: Vec<Entry<Job>>) {
@@ -182,156 +182,39 @@ fn leave_to_transaction(service: &Transactions, holder: HolderId, mut entries: V
     finish(service, holder, entries, completions);
 }
 
-/// Frees the keys of a committed unit, and waits until its messages are published. Otherwise one
-/// that is published after the reply could overtake them.
+/// Frees the keys of a committed unit, and waits until its messages and invalidations are
+/// delivered. Otherwise the reply, or a message that follows it, could overtake them.
 async fn await_messages(service: &Transactions, holder: HolderId, sent: oneshot::Receiver<()>) {
     service.scheduler.borrow_mut().release_keys(holder);
     service.start_waiting();
     let _ = sent.await;
 }
 
-/// Returns `None` if a shard is not known to be answering. A part can only vote on a connection
-/// that has existed before any other part could vote, so that recovery can close its session.
-fn roster(routes: &Routes, division: &Division, service: &Transactions) -> Option<Roster> {
-    let document = routes.table.document.as_deref()?;
-    let member = |shard| {
-        let peer = routes.peers.get(shard as usize)?;
-        peer.durable.open();
-        peer.check(PATIENCE, service.thread.now())
-            .ok()
-            .filter(|()| document.lists(&peer.shard().name))?;
-        Some(Member {
-            incarnation: peer.shard().incarnation?.0,
-            session: peer.durable.session()?.0,
-        })
-    };
-    let members = Vec::from_iter(division.shards().map(member));
-    let members: Vec<Member> = members.into_iter().collect::<Option<_>>()?;
-    (members.len() <= MAX_MEMBERS).then_some(Roster { ring_epoch: document.epoch, members })
-}
-
-impl<'a> Unit<'a> {
-    fn new(service: &'a Transactions, id: TransactionId, roster: Roster, now: Duration) -> Self {
-        let n_members = roster.members.len();
-        Self {
-            service,
-            id,
-            roster,
-            sent_at: now,
-            tally: Tally::new(n_members),
-            results: vec![None; n_members],
-            has_refused: vec![false; n_members],
-            decline: None,
+impl Unit<'_> {
+    /// The replies wait until `sender` is dropped. It is returned if they wait for every FINISH.
+    fn finishing_order(
+        &self,
+        publisher: Option<usize>,
+        sender: oneshot::Sender<()>,
+    ) -> (Order, Option<oneshot::Sender<()>>) {
+        let is_committed = self.verdict() == Verdict::Decided(Outcome::Committed);
+        match publisher.filter(|_| is_committed) {
+            Some(member) if self.has_listeners[member] => (Order::First(member), Some(sender)),
+            Some(member) if !self.has_listeners.contains(&true) => {
+                (Order::Watched(member, sender), None)
+            }
+            _ => (Order::Any, Some(sender)),
         }
-    }
-
-    /// Waits for the votes. After a lost reply or `timeout`, it retracts them, so that a shard that
-    /// is down keeps no key of another shard locked.
-    async fn decide(
-        &mut self,
-        answers: &mut FuturesUnordered<impl Future<Output = (usize, link::Answer)>>,
-        timeout: Duration,
-    ) -> Verdict {
-        let may_retract = self.roster.members.len() > 1;
-        let mut timer = pin!(sleep(timeout));
-        loop {
-            tokio::select! {
-                biased;
-                answer = answers.next() => {
-                    let Some((member, answer)) = answer else { break };
-                    self.record(member, answer);
-                }
-                () = &mut timer, if may_retract && !planted::is(Bug::UnitWaitsForever) => break,
-            }
-            if let Some(verdict) = self.tally.verdict() {
-                return verdict;
-            }
-        }
-        if may_retract { Box::pin(self.retract(answers)).await } else { Verdict::Unknown }
-    }
-
-    async fn retract(
-        &mut self,
-        answers: &mut FuturesUnordered<impl Future<Output = (usize, link::Answer)>>,
-    ) -> Verdict {
-        self.tally.start_retracting();
-        let (service, id, roster) = (self.service, self.id, self.roster.clone());
-        let retract = async |(index, member): (usize, &Member)| {
-            (index, service.ask(id, &roster, member, Step::Retract(member.session)).await)
-        };
-        let mut standings: FuturesUnordered<_> =
-            roster.members.iter().enumerate().map(retract).collect();
-        loop {
-            tokio::select! {
-                biased;
-                Some((member, answer)) = answers.next() => self.record(member, answer),
-                Some((member, answer)) = standings.next() => match answer {
-                    Ok(Response::Unit(Answer::Stands(it))) => self.tally.on_standing(member, it),
-                    Err(Silence::Lost | Silence::Retired) => {
-                        self.tally.on_standing(member, Standing::Forgotten);
-                    }
-                    Ok(_) | Err(Silence::TimedOut) => {}
-                },
-                else => return Verdict::Unknown,
-            }
-            if let Some(verdict) = self.tally.verdict() {
-                return verdict;
-            }
-        }
-    }
-
-    async fn record_all(
-        &mut self,
-        answers: &mut FuturesUnordered<impl Future<Output = (usize, link::Answer)>>,
-    ) {
-        while let Some((member, answer)) = answers.next().await {
-            self.record(member, answer);
-        }
-    }
-
-    /// Takes note of the answer to a part.
-    fn record(&mut self, member: usize, answer: link::Answer) {
-        let service = self.service;
-        service.learn(&answer.nominations);
-        let observe_clock = |now_ms| {
-            let interval = self.sent_at..service.thread.clock.monotonic();
-            let incarnation = self.roster.members[member].incarnation;
-            service.forecast.borrow_mut().observe_clock(incarnation, now_ms, interval);
-        };
-        let decline = match answer.result {
-            Ok(Response::Unit(Answer::Voted { now_ms, results })) => {
-                observe_clock(now_ms);
-                self.results[member] = Some(results);
-                return self.tally.on_vote();
-            }
-            Ok(Response::Unit(Answer::Declined { now_ms, reason })) => {
-                observe_clock(now_ms);
-                reason
-            }
-            Err(Failure::Refused(_)) => Decline::Unfit,
-            Ok(_) | Err(Failure::Unknown(_)) => return,
-        };
-        self.decline.get_or_insert(decline);
-        self.has_refused[member] = true;
-        self.tally.on_refusal();
     }
 
     fn after_commit(
         &mut self,
         entries: &[Entry<Job>],
         division: &Division,
-        routes: &Routes,
         priority: Priority,
     ) -> Completions {
         let thread = &self.service.thread;
-        if self.results.contains(&None) {
-            return self.in_doubt(entries, routes);
-        }
-        let results = self.results.iter_mut().filter_map(Option::take).collect();
-        let requests = entries.iter().map(|entry| &*entry.job.request);
-        let Some(replies) = division.merge(requests, results) else {
-            return self.in_doubt(entries, routes);
-        };
+        let Some(replies) = self.replies(entries, division) else { return self.in_doubt(entries) };
         let latency = thread.clock.monotonic().saturating_sub(self.sent_at);
         self.service.forecast.borrow_mut().record_commit(latency);
         let micros = thread.clock.unix_micros().saturating_sub(priority.started_micros);
@@ -340,12 +223,8 @@ impl<'a> Unit<'a> {
         replies.into_iter().map(|reply| Some(Completion::Ran(reply))).collect()
     }
 
-    /// Fails the requests, and names a shard whose results are missing.
-    fn in_doubt(&self, entries: &[Entry<Job>], routes: &Routes) -> Completions {
-        let mut members = self.roster.members.iter().zip(&self.results);
-        let silent = members.find(|(_, results)| results.is_none());
-        let peer = silent.and_then(|(member, _)| routes.peer_of(member.incarnation));
-        in_doubt(self.service, entries, entries.len(), peer.map_or("", |peer| &peer.shard().name))
+    fn in_doubt(&self, entries: &[Entry<Job>]) -> Completions {
+        in_doubt(self.service, entries, entries.len(), &self.silent_shard())
     }
 
     /// Decides how each request tries again.

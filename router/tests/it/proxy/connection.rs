@@ -245,6 +245,11 @@ fn describe(id: Id, command: &Command) -> String {
             Step::Retract(_) => "RETRACT",
             Step::Query(_) => "QUERY",
             Step::Collect => "COLLECT",
+            Step::Vote(_) => "VOTE",
+            Step::Commit { .. } => "COMMIT",
+            Step::Settle { .. } => "SETTLE",
+            Step::Snapshot { .. } => "SNAPSHOT",
+            Step::List(_) => "LIST",
         };
         return format!("RINGKV.TXN {step}");
     }

@@ -21,6 +21,9 @@ const SWAP: &str = "local a, b = unpack(redis.call('MGET', KEYS[1], KEYS[2])) \
 const FOLLOW: &str = "local value = redis.call('GET', KEYS[1]) or 0 \
     return redis.call('GETSET', ARGV[2 + value % 3], ARGV[1])";
 
+const LIST_AND_SET: &str = "local keys = redis.call('KEYS', '*') table.sort(keys) \
+    redis.call('SET', KEYS[1], ARGV[1]) return keys";
+
 /// The elements of each key. A string has one, and a missing key none. Written values are unique.
 pub(super) type State = [VecDeque<u64>; KEYS];
 
@@ -51,8 +54,14 @@ pub(super) enum Command {
     Move(usize, usize),
     BlockingMove(usize, usize),
     BlockingPop(usize, usize),
-    /// The effect of FLUSHDB on one key. A flush is not atomic across shards.
-    Flush(usize),
+    /// This and the following need a database that has only the group's keys.
+    Flush,
+    /// DBSIZE.
+    Count,
+    /// KEYS, whose reply is compared in sorted order.
+    List,
+    /// A script that lists the keys, and then sets one.
+    ListAndSet(usize, u64),
 }
 
 impl Command {
@@ -69,7 +78,13 @@ impl Command {
         }
     }
 
-    /// Chooses any command but a flush.
+    /// Chooses a command on the whole database.
+    pub(super) fn on_database(random: &mut Random, value: u64) -> Self {
+        let [key, _] = two_strings(random);
+        *random.one_of(&[Self::Flush, Self::Count, Self::List, Self::ListAndSet(key, value)])
+    }
+
+    /// Chooses any command on keys.
     pub(super) fn any(random: &mut Random, value: u64) -> Self {
         let [key, other] = two_strings(random);
         let [list, other_list] = *random.one_of(&[[STRINGS, STRINGS + 1], [STRINGS + 1, STRINGS]]);
@@ -95,11 +110,12 @@ impl Command {
     pub(super) fn apply(self, state: &mut State, names: &[String; KEYS]) -> String {
         let reply = self.reply(state, names);
         match self {
-            Self::Get(_) | Self::GetAll => {}
+            Self::Get(_) | Self::GetAll | Self::Count | Self::List => {}
             Self::Rename(from, _) | Self::Copy(from, _) if state[from].is_empty() => {}
             Self::CreateTwo(key, other, _) if existing(state, key, other).count() > 0 => {}
-            Self::Take(key) | Self::Flush(key) => state[key].clear(),
-            Self::Set(key, value) => state[key] = [value].into(),
+            Self::Take(key) => state[key].clear(),
+            Self::Flush => *state = State::default(),
+            Self::Set(key, value) | Self::ListAndSet(key, value) => state[key] = [value].into(),
             Self::Rename(from, to) => state[to] = std::mem::take(&mut state[from]),
             Self::Copy(from, to) => state[to] = state[from].clone(),
             Self::Swap => state.swap(0, 1),
@@ -138,7 +154,12 @@ impl Command {
             Self::Get(key) | Self::Take(key) => first(key),
             Self::Move(from, _) | Self::BlockingMove(from, _) => first(from),
             Self::Rename(from, _) if state[from].is_empty() => "-ERR no such key".to_owned(),
-            Self::Set(..) | Self::SetTwo(..) | Self::Rename(..) | Self::Flush(_) => "OK".to_owned(),
+            Self::Set(..) | Self::SetTwo(..) | Self::Rename(..) | Self::Flush => "OK".to_owned(),
+            Self::Count => state.iter().filter(|it| !it.is_empty()).count().to_string(),
+            Self::List | Self::ListAndSet(..) => {
+                let found = names.iter().zip(state).filter(|(_, elements)| !elements.is_empty());
+                sorted(&array(found.map(|(name, _)| name.clone()).collect()))
+            }
             Self::Swap | Self::SetBoth(..) => array(vec![first(0), first(1)]),
             Self::GetAll => array((0..STRINGS).map(first).collect()),
             Self::CreateTwo(key, other, _) => flag(existing(state, key, other).count() == 0),
@@ -190,10 +211,22 @@ impl Command {
                 format!("BLMOVE {} LEFT RIGHT {BLOCK_SECONDS}", two(from, to))
             }
             Self::BlockingPop(list, other) => format!("BLPOP {} {BLOCK_SECONDS}", two(list, other)),
-            Self::Flush(_) => "FLUSHDB".to_owned(),
+            Self::Flush => "FLUSHDB".to_owned(),
+            Self::Count => "DBSIZE".to_owned(),
+            Self::List => "KEYS *".to_owned(),
+            Self::ListAndSet(key, value) => {
+                return eval(LIST_AND_SET, &format!("1 {} {value}", names[key]));
+            }
         };
         lines.lines().map(words).collect()
     }
+}
+
+/// Sorts the elements of a formatted array.
+pub(super) fn sorted(array: &str) -> String {
+    let mut elements = Vec::from_iter(array.trim_matches(['[', ']']).split_whitespace());
+    elements.sort_unstable();
+    format!("[{}]", elements.join(" "))
 }
 
 fn two_strings(random: &mut Random) -> [usize; 2] {

@@ -220,13 +220,13 @@ impl Task {
     fn conclude(&mut self, outcome: &CommitOutcome<()>, history: &mut History) {
         history.reached.insert(match outcome {
             CommitOutcome::Committed => "a commit",
-            CommitOutcome::Conflict => "a conflict",
+            CommitOutcome::Conflict | CommitOutcome::Fenced => "a conflict",
             CommitOutcome::Failed(()) => "a failed step",
             CommitOutcome::Unknown => "an unknown outcome",
         });
         match outcome {
             CommitOutcome::Committed => history.acknowledged.extend([self.id]),
-            CommitOutcome::Conflict | CommitOutcome::Failed(()) => {
+            CommitOutcome::Conflict | CommitOutcome::Fenced | CommitOutcome::Failed(()) => {
                 history.aborted.insert(self.id);
                 self.retry = self.transaction.take();
             }

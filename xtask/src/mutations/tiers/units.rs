@@ -1,4 +1,4 @@
-//! Pure. The checks that must catch the planted bugs of units.
+//! Pure. The checks that must catch the planted bugs of units, and of what builds on them.
 
 use planted::Bug;
 
@@ -91,5 +91,22 @@ pub(super) const CHECKS: &[(&[Bug], &[Check])] = &[
             Unit("router", "a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes"),
             Simulation("pipelines", "OthersServe"),
         ],
+    ),
+    (
+        &[Bug::DatabaseLockPassesVotes],
+        &[Unit("kvnode", "a_lock_on_a_database_waits_for_its_votes_and_intents")],
+    ),
+    (
+        &[Bug::DatabaseLockSurvivesHandoff],
+        &[Unit("kvnode", "a_lock_on_a_database_ends_when_any_range_freezes")],
+    ),
+    (
+        &[Bug::CommandsPassDatabaseLock],
+        &[Unit("kvnode", "a_lock_on_a_database_keeps_commands_out_of_that_database_only")],
+    ),
+    (&[Bug::CommandsPassWaiters], &[Unit("kvnode", "only_pushes_pass_a_woken_client")]),
+    (
+        &[Bug::FencedRunCommits],
+        &[Unit("kvnode", "a_forwarded_request_has_a_receipt_or_never_commits")],
     ),
 ];

@@ -7,9 +7,9 @@ use commands::collection::Head;
 use foldhash::{HashMap, HashMapExt as _};
 use resp::Value;
 use resp::redis::{EventClasses, Reply};
-use ring::{PageRange, RangeSet};
+use ring::{PageRange, Point, RangeSet};
 use store::RecordKey;
-use transactions::{Extent, Fetched, Filter, LockMode};
+use transactions::{Extent, Fetched, Filter, LockMode, Precedence};
 
 use super::clock::Clock;
 use super::misses::{BOOKKEEPING_BYTES, Misses, QueryId, RECORD_BYTES, filter_bytes, key_bytes};
@@ -40,7 +40,7 @@ impl Copied {
     }
 }
 
-/// What the shards have listed for one filter. These keys are not locked.
+/// What the shards have listed for one filter.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     pub(super) covered: RangeSet,
@@ -62,6 +62,8 @@ pub(super) struct Copies {
     pub(super) records: HashMap<RecordKey, Copied>,
     /// The collections among `records` that have pages.
     pub(super) trees: BTreeMap<PageRange, CopiedTree>,
+    /// The keys for which blocked clients wait.
+    pub(super) awaited: BTreeMap<Point, Precedence>,
     /// What WATCH compares.
     pub(super) versions: BTreeMap<RecordKey, i64>,
     /// The replies to queries.
@@ -82,6 +84,7 @@ impl Copies {
             notified_classes: EventClasses::default(),
             records: HashMap::with_capacity(n_keys),
             trees: BTreeMap::new(),
+            awaited: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
             has_dropped_values: false,
@@ -98,7 +101,8 @@ impl Copies {
         self.value_bytes + self.other_bytes
     }
 
-    pub(super) fn absorb(&mut self, Responses { exchanges, scans }: Responses) {
+    pub(super) fn absorb(&mut self, Responses { exchanges, awaited, scans }: Responses) {
+        self.awaited.extend(awaited);
         exchanges.into_iter().for_each(|exchange| self.absorb_grant(exchange));
         scans.into_iter().for_each(|(scan, found)| self.absorb_scan(scan, found));
     }

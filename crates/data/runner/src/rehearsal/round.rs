@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ring::{Point, RangeSet};
 use store::RecordKey;
-use transactions::{Extent, Filter, Grant, Lock, PubSubCommand};
+use transactions::{Extent, Filter, Grant, Lock, Precedence, PubSubCommand};
 
 /// A round asks for this many missed keys at a time, so that shards serve other clients in between.
 pub(super) const MAX_PART_KEYS: usize = 8_192;
@@ -69,6 +69,8 @@ pub struct Exchange {
 pub struct Responses {
     /// One for each shard that was asked.
     pub exchanges: Vec<Exchange>,
+    /// Those of their keys for which blocked clients wait.
+    pub awaited: Vec<(Point, Precedence)>,
     /// The scans, which may be incomplete if their keys exceed the budget.
     pub scans: Vec<(Scan, Scanned)>,
 }

@@ -123,6 +123,14 @@ impl Staging {
         self.writes.get(key).map(|staged| &staged.write)
     }
 
+    /// Whether a request before the current one has written the key.
+    pub(super) fn is_written_earlier(&self, key: &RecordKey) -> bool {
+        self.writes.get(key).is_some_and(|staged| {
+            staged.undo < self.request_start.n_undos
+                || self.undo_log.get(staged.undo).is_some_and(|(_, replaced)| replaced.is_some())
+        })
+    }
+
     /// Whether WATCH sees a change to the key.
     pub(super) fn has_changed(&self, key: &RecordKey) -> bool {
         self.get(key).is_some_and(|write| change_of(write) == Change::Content)

@@ -145,7 +145,11 @@ impl Fixture {
         self.rounds.push(lock.clone());
         let interval = sent_at..Duration::from_micros(self.now);
         let scans = scans.into_iter().map(|scan| self.scan(scan)).collect();
-        Responses { exchanges: vec![Exchange { lock, grant, interval }], scans }
+        Responses {
+            exchanges: vec![Exchange { lock, grant, interval }],
+            scans,
+            awaited: Vec::new(),
+        }
     }
 
     fn scan(&self, scan: Scan) -> (Scan, Scanned) {
@@ -221,6 +225,7 @@ fn show(verdict: &Verdict) -> String {
         Verdict::Reply(reply) => ("", reply),
         Verdict::TooLarge(reply) => ("too large ", reply),
         Verdict::Deferred => return "deferred".to_owned(),
+        Verdict::Premature => return "premature".to_owned(),
     };
     let mut out = BytesMut::new();
     reply.encode(&mut out, Protocol::Resp3);

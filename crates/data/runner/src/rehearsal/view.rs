@@ -19,7 +19,7 @@ use router_protocol::attempt::Mode;
 use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey};
 use tokio::time::Instant;
-use transactions::{Extent, PubSubCommand};
+use transactions::{Extent, Precedence, PubSubCommand};
 
 use super::Budget;
 use super::clock::RunTime;
@@ -28,7 +28,7 @@ use super::misses::{Misses, QueryId, query_of};
 use super::staging::Staging;
 use crate::attempt::{Found, attempt};
 use crate::backend::Backend;
-use crate::call::{Call, INVALID};
+use crate::call::{Call, INVALID, role_of};
 use crate::exec::{run_one, run_queued};
 use crate::libraries::LibrarySource;
 use crate::limits::{Limits, too_many_writes};
@@ -57,6 +57,8 @@ pub(super) struct View<'a> {
     budget: Budget,
     pub(super) misses: Misses,
     pub(super) time: RunTime,
+    /// Whether it has stopped at a key on which blocked clients go first.
+    pub(super) is_premature: bool,
     /// The time for the key in use, in Unix milliseconds: the run's, unless clocks are skewed.
     now_ms: u64,
     /// The keys that scripts have read, if the request is tracked.
@@ -140,6 +142,7 @@ impl<'a> View<'a> {
             budget,
             misses: Misses::default(),
             time,
+            is_premature: false,
             now_ms: time.micros / 1_000,
             tracked: BTreeSet::new(),
             touched: None,
@@ -167,6 +170,9 @@ impl<'a> View<'a> {
             Body::Exec(_) => run_queued(request.calls(), self, scripts, request.limits),
             Body::Attempt(mode, _) => self.attempt(*mode, only_call()?),
         };
+        if self.is_premature {
+            return Err(CommandError::Interrupted);
+        }
         if let Some(refusal) = self.command.refusal
             && !request.has_script()
         {
@@ -243,6 +249,20 @@ impl<'a> View<'a> {
         if self.n_script_calls <= limit.n_calls { Ok(()) } else { Err(CommandError::Interrupted) }
     }
 
+    /// Whether a command must wait for the blocked clients that one of its keys has woken, or will
+    /// wake once this batch has committed.
+    fn passes_waiters(&self, Call { spec, keys, .. }: Call<'_>) -> bool {
+        let precedence = |key: &RecordKey| match *self.copies.awaited.get(&key.point())? {
+            Precedence::Waiting | Precedence::Yielding if self.staging.is_written_earlier(key) => {
+                Some(Precedence::Woken)
+            }
+            precedence => Some(precedence),
+        };
+        !self.copies.awaited.is_empty()
+            && !self.request.is_woken()
+            && keys.iter().filter_map(precedence).any(|it| !it.admits(role_of(spec)))
+    }
+
     /// Whether a command would reveal or compare a version that no shard has assigned yet.
     fn needs_new_version(&self, Call { spec, keys, .. }: Call<'_>) -> bool {
         let is_written = || keys.iter().any(|key| self.staging.get(key).is_some());
@@ -307,6 +327,10 @@ impl Backend for View<'_> {
         }
         if self.waiting.is_some() {
             self.prefetch(call)?;
+        }
+        if self.passes_waiters(call) {
+            self.is_premature = true;
+            return Err(CommandError::Interrupted);
         }
         if let Some(key) = call.keys.first() {
             self.use_clock_of(key);

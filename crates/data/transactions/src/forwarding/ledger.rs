@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use planted::Bug;
 use ring::Point;
 
-use super::{Action, Answer, Call, Executed, LEASE, Run, Status};
+use super::{
+    Action, Answer, Call, Executed, LEASE, Progress, Receipt, Receipts, Run, Status, UnitShare,
+};
 use crate::nominations::{Nomination, WorkerId};
 
 /// How long a silent origin is remembered, with the replies that it has not acknowledged.
@@ -58,6 +61,7 @@ struct Record {
     nominations: Vec<Nomination>,
     request_bytes: usize,
     reply_bytes: usize,
+    receipts: Option<Receipts>,
 }
 
 impl Record {
@@ -109,6 +113,7 @@ impl Ledger {
             nominations: Vec::new(),
             request_bytes: 0,
             reply_bytes: 0,
+            receipts: None,
         };
         let is_new = !self.records.contains_key(&id(number));
         let is_forgotten = action == Action::Query && planted::is(Bug::QueryLeavesNoRecord);
@@ -124,7 +129,10 @@ impl Ledger {
         let lease = record.lease_ends_at.filter(|_| action != Action::Withdraw);
         record.lease_ends_at = lease.map(|ends_at| ends_at.max(stamp + LEASE));
         match action {
-            Action::Start(run) if is_new => Reaction::Start(run),
+            Action::Start(run) if is_new => {
+                record.receipts = run.receipts;
+                Reaction::Start(run)
+            }
             _ => Reaction::Answer(record.answer(number, now)),
         }
     }
@@ -159,6 +167,26 @@ impl Ledger {
             record.lease_ends_at.is_some_and(is_valid)
                 && record.reply_bytes + reply_bytes <= MAX_REPLY_BYTES
         })
+    }
+
+    /// Where the origin of a run would look for its receipts, if it wants any.
+    pub fn receipts_of(&self, id: RunId) -> Option<Receipts> {
+        self.records.get(&id)?.receipts
+    }
+
+    /// The receipt for the next requests of a run. They have these `replies`, or are in a `unit`.
+    pub fn receipt(
+        &self,
+        id: RunId,
+        replies: impl IntoIterator<Item = Bytes>,
+        unit: Option<UnitShare>,
+    ) -> Option<Receipt> {
+        let record = self.records.get(&id)?;
+        let (Status::Done(earlier), receipts) = (&record.result, record.receipts?) else {
+            return None;
+        };
+        let replies = earlier.iter().map(|it| it.reply.clone()).chain(replies).collect();
+        Some(receipts.receipt(id.number, earlier.len(), &Progress { replies, unit }))
     }
 
     /// Keeps the remaining requests of a run from committing.

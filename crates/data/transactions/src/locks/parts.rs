@@ -6,26 +6,30 @@ use std::time::Duration;
 use ring::Point;
 
 use super::claim::{Rank, must_wait};
-use super::{LOCK_BYTES, LockOwner, LockTable, Locks};
-use crate::message::{LockMode, Priority, TransactionId};
+use super::{Demand, LOCK_BYTES, LockOwner, LockTable, Locks};
+use crate::message::{Access, LockMode, Priority, TransactionId};
 
-impl<W: Copy + Eq> LockTable<W> {
+impl<W: Copy + Ord> LockTable<W> {
     /// Gives up the part's place in the queues, and returns whether it may have all its `locks`. If
     /// so, their younger holders have been wounded.
     pub(crate) fn admit_part(
         &mut self,
         id: TransactionId,
         priority: Priority,
-        locks: &[(Point, LockMode)],
+        (locks, access): (&[(Point, LockMode)], Access),
     ) -> bool {
         if let Some(mut place) = self.attempts.remove(&id) {
             self.leave_queues(&mut place);
         }
         let rank = Rank { priority, id };
-        if locks.iter().any(|&(point, mode)| must_wait(self.claims(point), rank, mode)) {
+        let demand = Demand { access, lock: None };
+        if locks.iter().any(|&(point, mode)| must_wait(self.claims(point), rank, mode))
+            || self.must_wait_for_databases(rank, demand)
+        {
             return false;
         }
         if !self.attempts.is_empty() {
+            self.grant_databases(rank, demand);
             locks.iter().for_each(|&(point, mode)| self.wound(rank, point, mode));
         }
         true
@@ -41,11 +45,12 @@ impl<W: Copy + Eq> LockTable<W> {
         &mut self,
         id: TransactionId,
         priority: Priority,
-        locks: Locks,
+        (locks, access): (Locks, Access),
         waiter: W,
         until: Duration,
     ) {
         let mut place = LockOwner::new(Rank { priority, id }, LockMode::Exclusive, waiter);
+        place.demand.access = access;
         self.n_locks += locks.len();
         self.enter_queues(&mut place, locks);
         self.insert(place, until);

@@ -16,7 +16,7 @@ use crate::records::{ABANDONED_AFTER, Owner, Stored};
 
 const AT_ONCE: Wait = Wait::Fetched(0);
 
-impl<W: Copy + Eq> Participant<W> {
+impl<W: Copy + Ord> Participant<W> {
     /// Executes any step but LOCK and LIST. `now_ms` is the Unix time by which keys expire.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ impl<W: Copy + Eq> Participant<W> {
     }
 
     /// Ends a ticket. If it was valid, returns the batch on which the attempt's reads depend.
-    fn consume(
+    pub(super) fn consume(
         &mut self,
         id: TransactionId,
         ticket: Ticket,

@@ -9,12 +9,13 @@ use ring::Point;
 use store::{RecordKey, VoteLog};
 
 use super::Participant;
+use crate::effects::StepError;
 use crate::locks::exclusive;
-use crate::message::{LockMode, Outcome, TransactionId, Write};
+use crate::message::{Access, DatabaseLock, LockMode, Outcome, Ticket, TransactionId, Write};
 use crate::nominations::{MAX_NOMINATIONS, Nomination};
 use crate::records::{ABANDONED_AFTER, Owner};
 use crate::units::votes::{Record, State, replay};
-use crate::units::{MARKER_LIFETIME, Part, Report, Roster, Standing, VOTING_PERIOD, Vote};
+use crate::units::{Ballot, MARKER_LIFETIME, Part, Report, Roster, Standing, VOTING_PERIOD, Vote};
 
 /// How long a wait is remembered after its end, in case its part has yet to be looked at again.
 const WAIT_RETENTION: Duration = Duration::from_secs(60);
@@ -38,7 +39,7 @@ pub(super) struct Waiting {
     is_cancelled: bool,
 }
 
-impl<W: Copy + Eq> Participant<W> {
+impl<W: Copy + Ord> Participant<W> {
     /// Loads the votes and markers. Returns false if the log is damaged, so that any key may have
     /// a vote.
     pub fn load_votes(&mut self, log: &mut VoteLog, now: Duration) -> bool {
@@ -47,8 +48,9 @@ impl<W: Copy + Eq> Participant<W> {
             self.votes.load(log, record, now);
         }
         for (id, indexed) in self.votes.undecided() {
-            let locks = indexed.vote().into_iter().flat_map(Vote::all_locks);
-            locks.for_each(|(point, mode)| self.locks.add_stored(*id, point, mode));
+            let Some(vote) = indexed.vote() else { continue };
+            vote.all_locks().for_each(|(point, mode)| self.locks.add_stored(*id, point, mode));
+            self.locks.store_databases(*id, vote.demand());
         }
         true
     }
@@ -64,7 +66,7 @@ impl<W: Copy + Eq> Participant<W> {
         &mut self,
         id: TransactionId,
         part: &Part,
-        locks: &[(Point, LockMode)],
+        (locks, access): (&[(Point, LockMode)], Access),
         waiter: W,
         now: Duration,
     ) -> Turn {
@@ -77,7 +79,7 @@ impl<W: Copy + Eq> Participant<W> {
                 self.contention.record_request(point, self.locks.has_writer(point), now);
             }
         }
-        if self.locks.admit_part(id, part.priority, locks) {
+        if self.locks.admit_part(id, part.priority, (locks, access)) {
             self.record_grants(part.candidate, part.priority, exclusive(locks), waiter, now);
             return Turn::Run;
         }
@@ -91,7 +93,7 @@ impl<W: Copy + Eq> Participant<W> {
             return Turn::GiveUp;
         }
         self.waiting.insert(id, Waiting { until, is_cancelled: false });
-        self.locks.queue_part(id, part.priority, locks.to_vec(), waiter, until);
+        self.locks.queue_part(id, part.priority, (locks.to_vec(), access), waiter, until);
         Turn::Wait
     }
 
@@ -109,8 +111,54 @@ impl<W: Copy + Eq> Participant<W> {
         all.take(MAX_NOMINATIONS).collect()
     }
 
+    /// Consumes a ticket that holds a lock on whole databases, and returns that lock.
+    pub fn take_database_lock(
+        &mut self,
+        id: TransactionId,
+        ticket: Ticket,
+    ) -> Option<DatabaseLock> {
+        let lock = self.database_lock_of(id, ticket);
+        self.locks.end(id);
+        lock
+    }
+
+    /// The lock on whole databases that a ticket holds.
+    pub fn database_lock_of(&mut self, id: TransactionId, ticket: Ticket) -> Option<DatabaseLock> {
+        self.locks.attempt(id).filter(|attempt| attempt.ticket == Some(ticket))?;
+        self.locks.database_lock_of(id)
+    }
+
+    /// Consumes the ticket of a ballot. Returns the vote that must be [logged](Self::vote) at once,
+    /// or `None` if the ticket has ended.
+    ///
+    /// # Errors
+    /// Fails if the ballot writes without a lock.
+    pub fn accept_ballot(
+        &mut self,
+        id: TransactionId,
+        Ballot { roster, ticket, writes, flush, receipts, .. }: Ballot,
+        now_ms: u64,
+    ) -> Result<Option<(Roster, Vote)>, StepError> {
+        let database_lock = self.database_lock_of(id, ticket).filter(|_| flush.is_some());
+        let Some(attempt) = self.locks.attempt(id) else { return Ok(None) };
+        let access = Access { databases: attempt.databases, writes: true };
+        // A collection may have changed only in its pages.
+        let has_pages = writes.iter().any(|(key, _)| key.as_page().is_some());
+        let heads = exclusive(&attempt.held).take_while(|_| has_pages);
+        let locks = heads.map(|point| (point, LockMode::Exclusive)).collect();
+        if self.consume(id, ticket, &writes, None, now_ms)?.is_none() {
+            return Ok(None);
+        }
+        if flush.is_some() && !database_lock.is_some_and(|lock| lock.is_exclusive) {
+            return Err(StepError::NotLocked);
+        }
+        let vote =
+            Vote { writes, locks, access, database_lock, flush, receipts, ..Vote::default() };
+        Ok(self.votes.get(id).is_none().then_some((roster, vote)))
+    }
+
     /// Logs the vote of a part that has just had its [turn](Turn::Run) on `connection`, which has
-    /// this `session`. Its locks hold until the outcome is known.
+    /// this `session`. Its locks hold until the outcome is known. Its age counts from `now`.
     pub fn vote(
         &mut self,
         log: &mut VoteLog,
@@ -130,6 +178,7 @@ impl<W: Copy + Eq> Participant<W> {
             }
             self.locks.add_stored(id, point, mode);
         }
+        self.locks.store_databases(id, vote.demand());
         let owner = Owner { connection: Some(connection), deadline: now + ABANDONED_AFTER };
         self.votes.store(log, id, Record { roster, session, state: State::Voted(vote) }, owner);
     }
@@ -139,18 +188,19 @@ impl<W: Copy + Eq> Participant<W> {
         self.votes.get(id)?.vote()
     }
 
-    /// Executes FINISH. Returns the writes to apply in the same batch.
+    /// Executes FINISH. Returns the vote to apply in the same batch.
     #[must_use]
     pub fn finish_unit(
         &mut self,
         log: &mut VoteLog,
         id: TransactionId,
         outcome: Outcome,
-    ) -> Vec<(RecordKey, Write)> {
+    ) -> Option<Vote> {
         self.cancel_wait(id);
-        let Some((mut record, owner)) = self.votes.take_vote(log, id) else { return Vec::new() };
+        let (mut record, owner) = self.votes.take_vote(log, id)?;
         let next = if outcome == Outcome::Committed { State::Committed } else { State::Aborted };
-        let State::Voted(vote) = mem::replace(&mut record.state, next) else { return Vec::new() };
+        let State::Voted(vote) = mem::replace(&mut record.state, next) else { return None };
+        self.locks.unstore_databases(id, vote.demand());
         let n_released: usize =
             vote.all_locks().map(|(point, _)| self.locks.remove_stored(id, point)).sum();
         invariant!(
@@ -158,7 +208,7 @@ impl<W: Copy + Eq> Participant<W> {
             "Held: a vote keeps its locks until its outcome"
         );
         self.votes.store(log, id, record, owner);
-        if outcome == Outcome::Committed { vote.writes } else { Vec::new() }
+        (outcome == Outcome::Committed).then_some(vote)
     }
 
     fn cancel_wait(&mut self, id: TransactionId) {
@@ -221,7 +271,14 @@ impl<W: Copy + Eq> Participant<W> {
     /// Whether an undecided vote locks a covered key.
     pub fn has_vote_in(&self, covers: impl Fn(Point) -> bool) -> bool {
         let mut votes = self.votes.undecided().filter_map(|(_, indexed)| indexed.vote());
-        votes.any(|vote| vote.all_locks().any(|(point, _)| covers(point)))
+        votes.any(|it| it.database_lock.is_some() || it.all_locks().any(|(point, _)| covers(point)))
+    }
+
+    /// Makes the votes that have receipts for a session count as abandoned. Returns whether there
+    /// are any.
+    pub fn abandon_votes_for(&mut self, session: u64) -> bool {
+        let has_receipt = |vote: &Vote| vote.receipts.iter().any(|it| it.session == session);
+        self.votes.abandon_where(|indexed| indexed.vote().is_some_and(has_receipt))
     }
 
     /// The sessions of the markers that have reached [`MARKER_LIFETIME`].

@@ -29,7 +29,8 @@ fn start(context: RequestContext) -> Message {
     let commands = vec![Command::new(&["EVAL", "x", "0"])];
     let form = Form::Command;
     let request = Forwarded { context, form, commands, undeclared: vec![], spans_shards: true };
-    let action = Action::Start(Run { requests: vec![request], scripts: Vec::new() });
+    let action =
+        Action::Start(Run { requests: vec![request], scripts: Vec::new(), receipts: None });
     Message::Call(Call { number: 0, floor: 0, stamp: Duration::ZERO, via: Point::MIN, action })
 }
 

@@ -5,19 +5,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use planted::Bug;
-use ring::{ClusterVersion, Point};
+use ring::{ClusterVersion, Point, RingRange};
 use store::{Position, RecordKey, VoteLog};
 
 use super::Roster;
 use crate::codec::{Codec, Sink, encoded_bytes, enum_codec, struct_codec};
-use crate::message::{LockMode, PubSubCommand, TransactionId, Write};
+use crate::forwarding::Receipt;
+use crate::locks::Demand;
+use crate::message::{Access, DatabaseLock, LockMode, PubSubCommand, TransactionId, Write};
 use crate::records::{ABANDONED_AFTER, MAX_REPORTED_ATTEMPTS, OVERHEAD_BYTES, Owner};
 
 /// The age at which a marker's session is closed, because its router will not forget it.
 pub const MARKER_LIFETIME: Duration = Duration::from_secs(30);
 
-/// A shard's promise to apply its part if all other shards of the unit vote too.
+/// One shard's share of FLUSHDB or FLUSHALL.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flush {
+    /// `None` stands for all of them.
+    pub database: Option<u8>,
+    /// Those for which the shard has granted its lock.
+    pub ranges: Vec<RingRange>,
+}
+
+/// A shard's promise to apply its part if all other shards of the unit vote too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     /// What to apply. Each key is locked exclusively.
     pub writes: Vec<(RecordKey, Write)>,
@@ -25,6 +36,14 @@ pub struct Vote {
     pub locks: Vec<(Point, LockMode)>,
     /// What to publish along with the writes.
     pub messages: Vec<PubSubCommand>,
+    /// How it uses its databases.
+    pub access: Access,
+    /// A lock that it holds in place of those on its keys.
+    pub database_lock: Option<DatabaseLock>,
+    /// What to flush.
+    pub flush: Option<Flush>,
+    /// The receipts to store along with the writes.
+    pub receipts: Vec<Receipt>,
     /// Whether recovery has counted it, so that its router may no longer retract it.
     pub is_pinned: bool,
 }
@@ -33,7 +52,11 @@ impl Vote {
     pub(crate) fn all_locks(&self) -> impl Iterator<Item = (Point, LockMode)> {
         let written = self.writes.iter().map(|(key, _)| (key.point(), LockMode::Exclusive));
         let others = self.locks.iter().filter(|_| !planted::is(Bug::VoteWithoutReadLocks));
-        written.chain(others.copied())
+        written.chain(others.copied()).take_while(|_| self.database_lock.is_none())
+    }
+
+    pub(crate) const fn demand(&self) -> Demand {
+        Demand { access: self.access, lock: self.database_lock }
     }
 }
 
@@ -55,7 +78,8 @@ pub(crate) enum State {
 }
 
 enum_codec!(State { 0 => Voted(vote), 1 => Committed, 2 => Aborted, });
-struct_codec!(Vote { writes, locks, messages, is_pinned });
+struct_codec!(Flush { database, ranges });
+struct_codec!(Vote { writes, locks, messages, access, database_lock, flush, receipts, is_pinned });
 struct_codec!(Record { roster, session, state });
 
 /// A unit that a router should recover.
@@ -105,7 +129,7 @@ pub(crate) fn replay(
     Some(records)
 }
 
-impl<W: Copy + Eq> Votes<W> {
+impl<W: Copy + Ord> Votes<W> {
     pub(crate) const fn new() -> Self {
         Self { undecided: BTreeMap::new(), markers: BTreeMap::new(), n_bytes: 0, next_reported: 0 }
     }
@@ -210,9 +234,13 @@ impl<W: Copy + Eq> Votes<W> {
 
     /// Makes the votes of a connection count as abandoned. Returns whether it has any.
     pub(crate) fn abandon(&mut self, connection: W) -> bool {
-        let owners = self.undecided.values_mut().map(|indexed| &mut indexed.owner);
-        let own = owners.filter(|owner| owner.connection == Some(connection));
-        own.map(|owner| owner.deadline = Duration::ZERO).count() > 0
+        self.abandon_where(|indexed| indexed.owner.connection == Some(connection))
+    }
+
+    /// Makes some votes count as abandoned. Returns whether there are any.
+    pub(crate) fn abandon_where(&mut self, matches: impl Fn(&Indexed<W>) -> bool) -> bool {
+        let chosen = self.undecided.values_mut().filter(|indexed| matches(indexed));
+        chosen.map(|indexed| indexed.owner.deadline = Duration::ZERO).count() > 0
     }
 
     /// The old votes, and the markers whose session is not `is_known` any more.

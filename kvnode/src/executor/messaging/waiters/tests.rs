@@ -14,7 +14,7 @@ impl Waiters {
     }
 
     fn woken(&mut self, n_available: u64) -> Vec<u64> {
-        self.take_wakeups(|_, _| n_available).iter().map(|id| id.number).collect()
+        self.take_wakeups(|_, _| n_available).iter().map(|(id, _)| id.number).collect()
     }
 
     fn write(&mut self, name: &str, n_available: u64) -> Vec<u64> {

@@ -12,19 +12,19 @@ use crate::executor::locks::DAMAGED;
 
 /// The session of [`Fixture::with_session`].
 const SESSION: u64 = 7;
-const COMMIT: Step =
+pub(super) const COMMIT: Step =
     Step::Finish { outcome: Outcome::Committed, is_durable: true, forgotten: Vec::new() };
-const ABORT: Step =
+pub(super) const ABORT: Step =
     Step::Finish { outcome: Outcome::Aborted, is_durable: true, forgotten: Vec::new() };
 
-fn voter() -> Fixture {
+pub(super) fn voter() -> Fixture {
     let mut shard = Fixture::with_session();
     (shard.router.numbers_replies, shard.router.parking_bytes) = (true, usize::MAX);
     shard
 }
 
 /// This shard's part of a unit on two shards. All have one age, so the lower ID wins.
-fn part(lines: &[&str]) -> Part {
+pub(super) fn part(lines: &[&str]) -> Part {
     let members = [7, 8].map(|incarnation| Member { incarnation, session: SESSION }).into();
     let frames = lines.iter().map(|line| command(line).into_raw()).collect();
     Part {
@@ -38,23 +38,25 @@ fn part(lines: &[&str]) -> Part {
         documents: ring::DatabaseSet::EMPTY,
         max_reply_bytes: 1_024,
         commands: vec![Commands { context: RequestContext::anonymous(0), frames }],
+        receipts: Vec::new(),
+        ticket: None,
     }
 }
 
-fn answer_of(outcome: CommandOutcome) -> Answer {
+pub(super) fn answer_of(outcome: CommandOutcome) -> Answer {
     let (Reply::Bulk(payload), _) = reply_of(outcome) else { panic!("not a response") };
     let Some(Response::Unit(answer)) = Response::decode(&payload) else { panic!("no answer") };
     answer
 }
 
 impl Fixture {
-    fn send(&mut self, id: u64, step: &Step) -> CommandOutcome {
+    pub(super) fn send(&mut self, id: u64, step: &Step) -> CommandOutcome {
         let command = Command::from_frame(&step.encode(TransactionId(id))).unwrap();
         self.executor.execute(&mut self.router, &command, Prefetch::NotStarted, ServerInfo::default)
     }
 
     /// Returns the replies without their line ends, or why the part was declined.
-    fn try_part(&mut self, id: u64, part: Part) -> Result<String, Decline> {
+    pub(super) fn try_part(&mut self, id: u64, part: Part) -> Result<String, Decline> {
         match answer_of(self.send(id, &Step::Run(part))) {
             Answer::Voted { results, .. } => {
                 let replies = Vec::from_iter(results.iter().map(|it| it.reply.clone())).concat();
@@ -66,7 +68,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn vote(&mut self, id: u64, lines: &[&str]) -> String {
+    pub(super) fn vote(&mut self, id: u64, lines: &[&str]) -> String {
         self.try_part(id, part(lines)).unwrap()
     }
 
@@ -85,7 +87,7 @@ impl Fixture {
         standing
     }
 
-    fn reported_units(&mut self, later: Duration) -> Vec<u64> {
+    pub(super) fn reported_units(&mut self, later: Duration) -> Vec<u64> {
         self.executor.report_transactions(since_boot() + later);
         let json = self.executor.watch_view().borrow().revision.json().clone();
         let view: ShardView = serde_json::from_slice(&json).unwrap();

@@ -15,3 +15,33 @@ fn a_committed_list_wakes_a_waiter_for_each_element() {
     shard.step(1, &finish("queue"));
     assert_eq!(shard.woken(&mut feed), [1, 2, 3]);
 }
+
+#[test]
+fn only_pushes_pass_a_woken_client() {
+    let mut shard = shard();
+    let _feed = shard.block_six("BLPOP queue 0");
+    assert_eq!(shard.call("RPUSH queue a"), "1");
+    for line in ["DEL queue", "LLEN queue", "EVAL redis.call('lpop','queue') 1 queue"] {
+        assert!(shard.meets_lock(line), "{line}");
+    }
+    assert_eq!(shard.call("EVAL return(redis.call('rpush','queue','b')) 1 queue"), "2");
+    let response = shard.step(1, &Request::Lock(soft_lock("queue")));
+    let Response::Awaited { keys, .. } = response else { panic!("{response:?}") };
+    assert_eq!(keys, [(key("queue").point(), ::transactions::Precedence::Woken)]);
+
+    assert!(shard.call_as_router("RINGKV.ATTEMPT 1 1 RETRY BLPOP queue 0").contains("\"a\""));
+    assert!(shard.wakeups().is_empty() && shard.meets_lock("DEL queue"));
+    assert!(shard.call_as_router("RINGKV.ATTEMPT 1 2 RETRY BLPOP queue 0").contains("\"b\""));
+    assert_eq!(shard.wakeups(), [Wakeup::Slot(slot("queue"))]);
+    assert_eq!(shard.call("DEL queue"), "0");
+}
+
+#[test]
+fn the_woken_clients_of_a_router_that_has_gone_hold_nobody_up() {
+    let mut shard = shard();
+    let _feed = shard.block_six("BLPOP queue 0");
+    shard.call("RPUSH queue a");
+    assert!(shard.meets_lock("DEL queue"));
+    shard.executor.close_feed(1);
+    assert_eq!(shard.call("DEL queue"), "1");
+}

@@ -1,19 +1,18 @@
-//! Shell. Decides which of an attempt's locks are shared, which count as accesses for eviction, and
-//! what it says about nominations.
+//! Shell. Decides which of an attempt's locks are shared, and which count as accesses for eviction.
 
 use std::collections::BTreeSet;
 
 use commands::Growth;
-use ring::{Feature, Point};
+use ring::Point;
 use runner::{Needs, Rehearsal};
 use store::RecordKey;
-use transactions::{Candidate, Extent, Lock, LockMode, LockOptions, Write};
+use transactions::{Extent, Lock, LockMode, Write};
 
-use super::{AbortReason, Attempt, may_yield, needing};
-use crate::PipelineOrder;
+use super::{AbortReason, Attempt, needing};
 use crate::data::transactions::Transactions;
+use crate::data::transactions::candidacy::yields_to_nominees;
 use crate::data::transactions::job::Job;
-use crate::data::transactions::scheduler::{Batch, Entry};
+use crate::data::transactions::scheduler::Batch;
 
 /// The keys of a batch that may write.
 #[derive(Default)]
@@ -36,47 +35,7 @@ impl Modes {
     }
 }
 
-/// The options that all LOCKs of a batch have in common.
-pub(in crate::data::transactions) fn options(
-    service: &Transactions,
-    batch: &Batch<Job>,
-) -> LockOptions {
-    let thread = &service.thread;
-    let jobs = || batch.entries.iter().map(|entry| &entry.job);
-    let runs = || batch.entries.chunk_by(|one, other| one.client == other.client);
-    let n_shards = |run: &[Entry<Job>]| run.iter().fold(0, |all, it| all | it.shards).count_ones();
-    // Commands that their shard could run must not keep a key away from that fast path.
-    let is_needed = jobs().any(|job| job.spans_shards)
-        || thread.config.options.pipeline_order == PipelineOrder::Strict
-            && runs().any(|run| n_shards(run) > 1);
-    // Idle consumers compete for every element, but producers would only lose by being forwarded.
-    let active = || runs().filter(|run| run.iter().any(|entry| !entry.job.is_idle));
-    let is_busy = || {
-        active().flatten().any(|it| it.job.has_waited) || !batch.is_mixed && active().count() > 1
-    };
-    let since_micros = service.directory.borrow().own_since(jobs().flat_map(Job::points));
-    let is_useful = if since_micros.is_some() { is_busy() } else { active().next().is_some() };
-    let is_willing = is_needed && is_useful && !thread.is_draining.get();
-    LockOptions {
-        shared: Vec::new(),
-        candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
-        is_tentative: batch.mode == LockMode::Soft && jobs().any(|it| it.request.is_tentative()),
-        is_no_touch: thread.allows(Feature::RequestContext)
-            && jobs().any(|job| job.request.context().is_no_touch),
-    }
-}
-
-/// Whether a batch should go to a key's nominee instead of competing with it.
-pub(in crate::data::transactions) fn yields_to_nominees(
-    candidate: Option<Candidate>,
-    batch: &Batch<Job>,
-) -> bool {
-    candidate.is_some_and(|candidate| candidate.since_micros.is_none())
-        && may_yield(batch)
-        && batch.entries.iter().all(|entry| entry.job.may_be_forwarded)
-}
-
-impl Attempt<'_> {
+impl Attempt<'_, '_> {
     pub(super) fn yields_to_nominees(&self) -> bool {
         yields_to_nominees(self.options.candidate, self.batch)
     }

@@ -16,7 +16,7 @@ use crate::data::transactions::memory::Reservation;
 /// While no thread is free for waiting, a request goes on guessing for up to this many rounds.
 const MAX_SOLO_ROUNDS: usize = 1_000;
 
-impl Attempt<'_> {
+impl Attempt<'_, '_> {
     /// Runs a rehearsal until it needs a round or is done.
     pub(super) async fn advance(
         &self,

@@ -10,16 +10,16 @@ use shell::clock::since_boot;
 use tokio::time::sleep;
 use transactions::WorkerId;
 use transactions::forwarding::{
-    Answer, Call, Executed, Forwarded, Message, Reaction, Run, RunId, Status,
+    Answer, Call, Executed, Forwarded, Message, Reaction, Receipt, Run, RunId, Status, UnitShare,
 };
 
 use super::directory::STAMP_LIFETIME;
 use super::packing::unpack;
 use crate::data::stall_clock::TICK_INTERVAL;
-use crate::data::transactions::batch::is_obsolete;
-use crate::data::transactions::completions::finish;
-use crate::data::transactions::job::{Job, Origin};
+use crate::data::transactions::completions::{Completions, finish};
+use crate::data::transactions::job::{Job, Origin, is_obsolete};
 use crate::data::transactions::scheduler::Entry;
+use crate::data::transactions::unit::Division;
 use crate::data::transactions::{Completion, Transactions};
 
 /// A router holds at most its memory budget divided by this for other workers' clients.
@@ -119,6 +119,73 @@ impl Transactions {
             }
         }
         may_commit
+    }
+
+    /// The receipts to store when a transaction commits with these completions.
+    pub(in crate::data::transactions) fn receipts_for(
+        &self,
+        entries: &[Entry<Job>],
+        completions: &Completions,
+    ) -> Vec<Receipt> {
+        let mut rest = completions.as_slice();
+        let receipt = |run: &[Entry<Job>]| {
+            let own = rest.split_off(..run.len())?;
+            let Origin::Worker(id) = run.first()?.job.origin else { return None };
+            let mut replies = own
+                .iter()
+                .map_while(
+                    |it| if let Some(Completion::Ran(reply)) = it { Some(reply) } else { None },
+                )
+                .peekable();
+            replies.peek()?;
+            let receipt = self.ledger.borrow().receipt(id, replies.cloned(), None)?;
+            Some(receipt.complete(std::iter::empty()))
+        };
+        entries.chunk_by(|one, other| one.client == other.client).filter_map(receipt).collect()
+    }
+
+    /// The receipts that each member of a unit must store, or nothing if none has any.
+    pub(in crate::data::transactions) fn receipts_in_unit(
+        &self,
+        entries: &[Entry<Job>],
+        division: &Division,
+    ) -> Vec<Vec<Receipt>> {
+        if !entries.iter().any(|entry| matches!(entry.job.origin, Origin::Worker(_))) {
+            return Vec::new();
+        }
+        let n_members = division.shards().count();
+        let (mut receipts, mut n_earlier) = (vec![Vec::new(); n_members], vec![0; n_members]);
+        let mut rest = division.places();
+        for run in entries.chunk_by(|one, other| one.client == other.client) {
+            let calls = run.iter().flat_map(|entry| entry.job.request.calls());
+            let by_call =
+                Vec::from_iter(calls.filter_map(|call| rest.split_off(..call.keys.len())));
+            for (member, (receipts, n_earlier)) in
+                receipts.iter_mut().zip(&mut n_earlier).enumerate()
+            {
+                let n_commands = by_call.iter().filter(|places| places.contains(&member)).count();
+                if let (Some(&Origin::Worker(id)), 1..) =
+                    (run.first().map(|it| &it.job.origin), n_commands)
+                {
+                    let share =
+                        UnitShare { n_requests: run.len(), places: by_call.concat(), member };
+                    let receipt = self.ledger.borrow().receipt(id, [], Some(share));
+                    let first_command = *n_earlier;
+                    receipts.extend(receipt.map(|it| Receipt { first_command, n_commands, ..it }));
+                }
+                *n_earlier += n_commands;
+            }
+        }
+        receipts
+    }
+
+    /// Keeps the forwarded requests of a batch from committing, so that they return.
+    pub(in crate::data::transactions) fn withdraw_all(&self, entries: &[Entry<Job>]) {
+        for entry in entries {
+            if let Origin::Worker(id) = entry.job.origin {
+                self.ledger.borrow_mut().withdraw(id);
+            }
+        }
     }
 
     /// Hands back the runs that may no longer commit, without waiting for their keys.

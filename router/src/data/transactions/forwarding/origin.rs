@@ -1,6 +1,7 @@
 //! Shell. Sends a client's requests to the nominee of their keys, and waits for the replies.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
@@ -8,19 +9,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use planted::Bug;
-use ring::Point;
+use ring::{Feature, Point};
 use runner::Body;
 use shell::clock::since_boot;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use transactions::WorkerId;
-use transactions::forwarding::{Action, Answer, Call, Executed, MAX_SILENCE, Message, Run, Status};
+use transactions::forwarding::{
+    Action, Answer, Call, Executed, MAX_SILENCE, Message, Receipts, Run, Status,
+};
 
 use super::directory::Contact;
 use super::packing::pack;
-use crate::data::transactions::batch::{is_abandoned, is_obsolete};
+use super::settlement::Recorded;
 use crate::data::transactions::completions::{finish, in_doubt};
-use crate::data::transactions::job::Job;
+use crate::data::transactions::job::{Job, is_abandoned, is_obsolete};
 use crate::data::transactions::scheduler::{Entry, HolderId, MAX_BATCH_REQUESTS};
 use crate::data::transactions::{Completion, Transactions};
 
@@ -32,7 +35,8 @@ const MAX_RUN_SCRIPT_BYTES: usize = 16 << 20;
 const LOOKAHEAD: usize = 32;
 /// How long to wait for an answer before asking again.
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
-/// A ping or a read can be repeated, so it times out after one attempt on each route.
+/// A ping or a read can be repeated, and receipts tell what has become of a write. So each times
+/// out after one attempt on each route.
 const MAX_HARMLESS_SILENCE: Duration = QUERY_INTERVAL.saturating_mul(2);
 /// How often to check that the client of a blocking command is still there.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -45,6 +49,17 @@ pub(crate) struct Calls {
     last_number: u64,
     /// The most advanced answer to each.
     open: BTreeMap<(WorkerId, u64), watch::Sender<Option<Answer>>>,
+    /// The numbers of all those.
+    numbers: BTreeSet<u64>,
+    /// The session under which new runs get their receipts.
+    session: Option<u64>,
+}
+
+impl Calls {
+    /// Stops using a session that is about to be fenced.
+    pub(super) fn retire(&mut self, session: u64) {
+        self.session.take_if(|current| *current == session);
+    }
 }
 
 impl Transactions {
@@ -141,27 +156,82 @@ impl Forward {
 
     /// Sends a ping or a run under a new number. Returns its final status, or `None` if the nominee
     /// has fallen silent.
-    async fn call(&self, action: Action, stamp: Duration) -> Option<Status> {
+    async fn call(&self, mut action: Action, stamp: Duration) -> Option<Status> {
         let Transactions { calls, directory, .. } = &*self.service;
         let (sender, answers) = watch::channel(None);
         calls.borrow_mut().last_number += 1;
         let number = calls.borrow().last_number;
         calls.borrow_mut().open.insert((self.nominee, number), sender);
+        calls.borrow_mut().numbers.insert(number);
         let is_ping = action == Action::Ping;
+        let routes = self.service.routes();
+        let mut recorded = None;
+        if let Action::Start(run) = &mut action {
+            run.receipts = self.receipts(number, routes.digest);
+            recorded = run.receipts.map(|Receipts { session, .. }| {
+                let (routes, entries) = (&*routes, &self.entries[..]);
+                Recorded { session, number, routes, sent_at: since_boot(), entries }
+            });
+        }
+        let max_silence = self.max_silence(is_ping, recorded.is_some());
+        let heard_at = Cell::new(self.service.thread.now());
         let status = if self.send(number, stamp, self.point, action) {
+            let status =
+                self.await_status((number, stamp), is_ping, answers, &heard_at, max_silence);
+            let settled = self.settle_after_silence(recorded, &heard_at);
             tokio::select! {
                 biased;
-                status = self.await_status(number, stamp, is_ping, answers) => status,
+                status = status => status,
+                results = settled => Some(Status::Done(results)),
                 never = self.watch_blocked_client(number, stamp), if !is_ping => match never {},
             }
         } else {
             Some(Status::Done(Vec::new()))
         };
         calls.borrow_mut().open.remove(&(self.nominee, number));
+        calls.borrow_mut().numbers.remove(&number);
         if status.is_none() {
             directory.borrow_mut().set_stamp(self.nominee, None, since_boot());
         }
         status
+    }
+
+    /// Where the run with this number should leave receipts. A read needs none, and a thread of
+    /// this process cannot die alone.
+    fn receipts(&self, number: u64, shards: u128) -> Option<Receipts> {
+        let thread = &self.service.thread;
+        let is_needed = thread.allows(Feature::ForwardedReceipts)
+            && !thread.router.mail.is_local(self.nominee)
+            && self.entries.iter().any(|entry| entry.job.writes());
+        let calls = &mut *self.service.calls.borrow_mut();
+        is_needed.then(|| Receipts {
+            session: *calls.session.get_or_insert_with(|| self.service.random()),
+            floor: calls.numbers.first().copied().unwrap_or(number),
+            shards,
+        })
+    }
+
+    /// Asks the shards about a run whose nominee is silent. Never returns if they cannot tell.
+    async fn settle_after_silence(
+        &self,
+        run: Option<Recorded<'_>>,
+        heard_at: &Cell<Instant>,
+    ) -> Vec<Executed> {
+        let Some(run) = run else { return pending().await };
+        let thread = &self.service.thread;
+        while let left @ 1.. =
+            (heard_at.get() + MAX_HARMLESS_SILENCE).duration_since(thread.now()).as_millis()
+        {
+            sleep(Duration::from_millis(left as u64)).await;
+        }
+        self.service.directory.borrow_mut().set_stamp(self.nominee, None, since_boot());
+        if planted::is(Bug::RetryForwardedWrites) {
+            return Vec::new();
+        }
+        match Box::pin(self.service.settle(run)).await {
+            Some(results) => results,
+            None => pending().await,
+        }
     }
 
     /// Withdraws a blocking command once its client has left, so that no popped element is lost.
@@ -177,14 +247,14 @@ impl Forward {
 
     async fn await_status(
         &self,
-        number: u64,
-        mut stamp: Duration,
+        (number, mut stamp): (u64, Duration),
         is_ping: bool,
         mut answers: watch::Receiver<Option<Answer>>,
+        heard_at: &Cell<Instant>,
+        max_silence: Duration,
     ) -> Option<Status> {
         let thread = &self.service.thread;
         let sent_at = thread.now();
-        let mut heard_at = sent_at;
         let mut via = self.point;
         loop {
             let query_at = Instant::now() + QUERY_INTERVAL;
@@ -195,10 +265,10 @@ impl Forward {
                     return Some(answer.status);
                 }
                 stamp = stamp.max(answer.stamp.unwrap_or(stamp));
-                heard_at = thread.now();
+                heard_at.set(thread.now());
                 is_silent = false;
             }
-            if heard_at + self.max_silence(is_ping) <= thread.now() {
+            if heard_at.get() + max_silence <= thread.now() {
                 return None;
             }
             if is_silent {
@@ -215,12 +285,12 @@ impl Forward {
         }
     }
 
-    fn max_silence(&self, is_ping: bool) -> Duration {
+    fn max_silence(&self, is_ping: bool, has_receipts: bool) -> Duration {
         let thread = &self.service.thread;
         if is_ping || self.entries.iter().all(|entry| entry.job.request.is_read_only()) {
             MAX_HARMLESS_SILENCE
-        } else if thread.router.mail.is_local(self.nominee) {
-            // A thread of this process can only be busy.
+        } else if has_receipts || thread.router.mail.is_local(self.nominee) {
+            // A thread of this process can only be busy, and a shard with receipts may fail over.
             MAX_SILENCE.max(thread.retry_timeout())
         } else {
             MAX_SILENCE

@@ -34,7 +34,7 @@ pub(super) fn pack<'a>(jobs: impl Iterator<Item = &'a Job>) -> Run {
             spans_shards: job.spans_shards,
         }
     });
-    Run { requests: requests.collect(), scripts: digests.into_keys().collect() }
+    Run { requests: requests.collect(), scripts: digests.into_keys().collect(), receipts: None }
 }
 
 fn abbreviate(command: &Command, digests: &mut BTreeMap<Bytes, String>) -> Command {

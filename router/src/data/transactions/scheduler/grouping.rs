@@ -17,6 +17,10 @@ use super::{Batch, Entry, Sharing};
 pub(crate) const MAX_BATCH_REQUESTS: usize = 1_024;
 pub(super) const MAX_BATCH_KEYS: usize = 4_096;
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
+/// A unit may have this many times as many requests and bytes, because the router copies nothing.
+const UNIT_FACTOR: usize = 4;
+/// The expected replies of a unit. A shard's share must fit into one receipt.
+pub(crate) const MAX_UNIT_REPLY_BYTES: usize = 896 << 10;
 /// The limit for unrelated requests, because a conflict on any key delays all of them.
 pub(super) const MAX_MIXED_KEYS: usize = 256;
 
@@ -26,6 +30,7 @@ struct Summary {
     n_requests: usize,
     n_keys: usize,
     n_bytes: usize,
+    reply_bytes: usize,
     shards: u128,
     mode: LockMode,
     sharing: Sharing,
@@ -34,9 +39,9 @@ struct Summary {
 
 impl Summary {
     fn of<T>(entry: &Entry<T>) -> Self {
-        let Entry { n_bytes, shards, mode, sharing, may_be_unit, .. } = *entry;
+        let Entry { n_bytes, reply_bytes, shards, mode, sharing, may_be_unit, .. } = *entry;
         let n_keys = entry.points().count();
-        Self { n_requests: 1, n_keys, n_bytes, shards, mode, sharing, may_be_unit }
+        Self { n_requests: 1, n_keys, n_bytes, reply_bytes, shards, mode, sharing, may_be_unit }
     }
 
     /// Returns `None` unless both fit into one batch.
@@ -45,14 +50,17 @@ impl Summary {
             n_requests: self.n_requests + other.n_requests,
             n_keys: self.n_keys + other.n_keys,
             n_bytes: self.n_bytes + other.n_bytes,
+            reply_bytes: self.reply_bytes + other.reply_bytes,
             shards: self.shards | other.shards,
             mode: self.mode.max(other.mode),
             sharing: self.sharing.min(other.sharing),
             may_be_unit: self.may_be_unit && other.may_be_unit,
         };
-        let fits = both.n_requests <= MAX_BATCH_REQUESTS
+        let factor = if both.may_be_unit { UNIT_FACTOR } else { 1 };
+        let fits = both.n_requests <= factor * MAX_BATCH_REQUESTS
             && both.n_keys <= MAX_BATCH_KEYS
-            && both.n_bytes <= MAX_BATCH_BYTES;
+            && both.n_bytes <= factor * MAX_BATCH_BYTES
+            && (!both.may_be_unit || both.reply_bytes <= MAX_UNIT_REPLY_BYTES);
         (fits && both.sharing != Sharing::Nobody).then_some(both)
     }
 }

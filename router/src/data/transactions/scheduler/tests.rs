@@ -17,6 +17,7 @@ fn write(client: u64, keys: &[usize]) -> Entry<usize> {
         shared: Vec::new(),
         shards: keys.iter().fold(0, |shards, key| shards | 1 << (key % 10)),
         n_bytes: 1,
+        reply_bytes: 0,
         mode: LockMode::Exclusive,
         sharing: Sharing::SameShards,
         may_be_unit: false,

@@ -7,21 +7,17 @@ use resp::commands::Spread;
 use resp::{Command, Protocol, Value, encode};
 use ring::Point;
 use runner::{Body, Call, Request, suits_part, uses_time};
+use store::RecordKey;
 use transactions::units::{Commands, Executed};
 
 use crate::routing::table::ShardIndex;
 
 /// The room for a reply that holds only a status, a number or an error.
 const SHORT_REPLY_BYTES: usize = 128;
-/// The most that the other replies of a unit may take. The shards log them, as receipts.
-const MAX_LONG_REPLY_BYTES: usize = 512 << 10;
 
 /// Whether each command of a request can run on one shard, or can be split by key.
 pub(super) fn can_divide(request: &Request, owner: impl Fn(Point) -> Option<ShardIndex>) -> bool {
-    let has_one_owner = |keys: &[store::RecordKey]| {
-        let mut owners = keys.iter().map(|key| owner(key.point()));
-        keys.len() < 2 || owners.next().is_some_and(|first| owners.all(|it| it == first))
-    };
+    let has_one_owner = |keys: &[RecordKey]| has_one_owner(keys, &owner);
     let is_local = has_one_owner(request.keys());
     let is_divisible = |call: Call<'_>| {
         (suits_part(call.spec) || request.message_key().is_some())
@@ -29,14 +25,37 @@ pub(super) fn can_divide(request: &Request, owner: impl Fn(Point) -> Option<Shar
             // A request across shards has one time (ADR 56).
             && (is_local || !uses_time(call) && (is_splittable(call) || has_one_owner(call.keys)))
     };
-    let has_plain_body = match request.body() {
+    // A vote does not say whose writes it holds.
+    let is_caching = request.context().is_tracked || request.context().is_no_loop;
+    has_plain_body(request) && !is_caching && request.calls().all(is_divisible)
+}
+
+/// The same under a lock on the whole database, which gives the parts one time.
+pub(super) fn can_divide_large(
+    request: &Request,
+    owner: impl Fn(Point) -> Option<ShardIndex>,
+) -> bool {
+    let is_divisible = |call: Call<'_>| {
+        suits_part(call.spec)
+            && !call.spec.is_script()
+            && !call.keys.is_empty()
+            && (is_splittable(call) || has_one_owner(call.keys, &owner))
+    };
+    has_plain_body(request) && request.calls().all(is_divisible)
+}
+
+fn has_plain_body(request: &Request) -> bool {
+    let is_plain = match request.body() {
         Body::Command(_) => true,
         Body::Exec(transaction) => transaction.watched.is_empty() && !transaction.spans_databases(),
         Body::Attempt(..) => false,
     };
-    // A vote does not say whose writes it holds.
-    let is_caching = request.context().is_tracked || request.context().is_no_loop;
-    has_plain_body && !is_caching && request.calls().len() > 0 && request.calls().all(is_divisible)
+    is_plain && request.calls().len() > 0
+}
+
+fn has_one_owner(keys: &[RecordKey], owner: impl Fn(Point) -> Option<ShardIndex>) -> bool {
+    let mut owners = keys.iter().map(|key| owner(key.point()));
+    keys.len() < 2 || owners.next().is_some_and(|first| owners.all(|it| it == first))
 }
 
 fn is_splittable(Call { spec, .. }: Call<'_>) -> bool {
@@ -45,10 +64,10 @@ fn is_splittable(Call { spec, .. }: Call<'_>) -> bool {
 }
 
 /// One shard's commands.
-pub(super) struct Share {
-    pub(super) shard: ShardIndex,
-    pub(super) commands: Vec<Commands>,
-    pub(super) max_reply_bytes: usize,
+pub(crate) struct Share {
+    pub(crate) shard: ShardIndex,
+    pub(crate) commands: Vec<Commands>,
+    pub(crate) max_reply_bytes: usize,
     /// How many of its replies, or of their elements, may be long.
     n_long_replies: usize,
 }
@@ -69,7 +88,8 @@ impl Share {
 }
 
 /// Where the commands of a batch run.
-pub(super) struct Division {
+#[derive(Default)]
+pub(crate) struct Division {
     shares: Vec<Share>,
     /// The index of the share of each key of each command, in order.
     places: Vec<usize>,
@@ -85,13 +105,7 @@ impl Division {
         requests: impl Iterator<Item = &'a Request>,
         owner: impl Fn(Point) -> Option<ShardIndex>,
     ) -> Option<Self> {
-        let mut division = Self {
-            shares: Vec::new(),
-            places: Vec::new(),
-            is_atomic: false,
-            publisher: None,
-            n_bytes: 0,
-        };
+        let mut division = Self::default();
         for request in requests {
             let first = division.places.len();
             for call in request.calls() {
@@ -106,6 +120,16 @@ impl Division {
             }
             division.n_bytes += request.n_bytes();
         }
+        Some(division)
+    }
+
+    /// Like [`Self::of`], for a request that passes [`can_divide_large`].
+    pub(crate) fn of_large(
+        request: &Request,
+        owner: impl Fn(Point) -> Option<ShardIndex>,
+    ) -> Option<Self> {
+        let mut division = Self { n_bytes: request.n_bytes(), ..Self::default() };
+        request.calls().try_for_each(|call| division.add(request, call, &owner))?;
         Some(division)
     }
 
@@ -149,7 +173,16 @@ impl Division {
         Some(())
     }
 
-    pub(super) fn shards(&self) -> impl Iterator<Item = ShardIndex> {
+    /// For each key of each command, the index of its share.
+    pub(crate) fn places(&self) -> &[usize] {
+        &self.places
+    }
+
+    pub(crate) fn has_long_replies(&self) -> bool {
+        self.shares.iter().any(|share| share.n_long_replies > 0)
+    }
+
+    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardIndex> {
         self.shares.iter().map(|share| share.shard)
     }
 
@@ -159,29 +192,33 @@ impl Division {
     }
 
     /// The memory of the encoded parts, in bytes.
-    pub(super) const fn n_bytes(&self) -> usize {
+    pub(crate) const fn n_bytes(&self) -> usize {
         self.n_bytes
     }
 
-    /// Takes the shares, in the order of [`Self::shards`]. Their long replies share `free_bytes`.
-    pub(super) fn take_shares(&mut self, free_bytes: usize) -> impl Iterator<Item = Share> + use<> {
+    /// Takes the shares, in the order of [`Self::shards`]. Their long replies share `free_bytes`,
+    /// and the replies of each may take at most `max_bytes`.
+    pub(crate) fn take_shares(
+        &mut self,
+        free_bytes: usize,
+        max_bytes: usize,
+    ) -> impl Iterator<Item = Share> + use<> {
         let n_long: usize = self.shares.iter().map(|share| share.n_long_replies).sum();
-        let each = free_bytes.min(MAX_LONG_REPLY_BYTES) / n_long.max(1);
+        let each = free_bytes / n_long.max(1);
         std::mem::take(&mut self.shares).into_iter().map(move |share| Share {
-            max_reply_bytes: share.max_reply_bytes + share.n_long_replies * each,
+            max_reply_bytes: max_bytes.min(share.max_reply_bytes + share.n_long_replies * each),
             ..share
         })
     }
 
     /// Builds the reply to each request from the `results` of each share, and records its execution
     /// time. Returns `None` if the results do not fit the commands.
-    pub(super) fn merge<'a>(
-        &self,
+    pub(crate) fn merge<'a>(
+        mut places: &[usize],
         requests: impl Iterator<Item = &'a Request>,
         results: Vec<Vec<Executed>>,
     ) -> Option<Vec<Bytes>> {
         let mut results = Vec::from_iter(results.into_iter().map(Vec::into_iter));
-        let mut places = self.places.as_slice();
         let merge_one = |request: &Request| {
             let mut next = |place: usize| {
                 let Executed { reply, nanos } = results.get_mut(place)?.next()?;

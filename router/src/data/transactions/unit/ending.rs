@@ -7,15 +7,17 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use handoff::Incarnation;
 use planted::Bug;
+use ring::Point;
 use shard_api::view::AbandonedUnit;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use transactions::units::{Answer, Member, Roster, Standing, Step, recovered_outcome};
 use transactions::{Outcome, Response, TransactionId};
 
 use crate::data::transactions::Transactions;
 use crate::data::transactions::commit::BACKOFF;
 use crate::data::transactions::link::StepKind;
+use crate::data::transactions::scheduler::PATIENCE;
 use crate::routing::table::Table;
 
 /// By incarnation, the units whose markers each shard may drop. They go with its next FINISH.
@@ -23,7 +25,7 @@ pub(crate) type Forgotten = BTreeMap<u128, Vec<TransactionId>>;
 
 /// Why a shard has not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(in crate::data::transactions) enum Silence {
     TimedOut,
     /// It has left the cluster, which it does only without votes and markers.
     Retired,
@@ -31,9 +33,19 @@ pub(super) enum Silence {
     Lost,
 }
 
+/// How the FINISH of the member with an index, which publishes, relates to the others.
+pub(super) enum Order {
+    Any,
+    /// All are sent at once. The sender is dropped when this one is done.
+    Watched(usize, oneshot::Sender<()>),
+    /// The others keep their keys locked until this one has delivered its messages. Otherwise a
+    /// client that has read such a key could publish a message that overtakes those.
+    First(usize),
+}
+
 impl Transactions {
     /// Repeats a step until a member of the unit answers it, wherever that shard's leader is.
-    pub(super) async fn ask(
+    pub(in crate::data::transactions) async fn ask(
         &self,
         id: TransactionId,
         roster: &Roster,
@@ -74,23 +86,34 @@ impl Transactions {
         self.ask(id, roster, member, step).await != Err(Silence::TimedOut)
     }
 
-    /// Ends one of this worker's units. What it cannot do is left to recovery. The sender in
-    /// `watched` is dropped once the member with that index is done.
+    /// Ends one of this worker's units. What it cannot do is left to recovery.
     pub(super) async fn finish_own(
         &self,
         id: TransactionId,
         roster: &Roster,
         has_refused: &[bool],
         (outcome, is_atomic): (Outcome, bool),
-        mut watched: Option<(usize, oneshot::Sender<()>)>,
+        order: Order,
     ) {
         let is_committed = outcome == Outcome::Committed;
+        let ending = (outcome, is_atomic && is_committed);
+        let (mut watched, first) = match order {
+            Order::Any => (None, None),
+            Order::Watched(index, sender) => (Some((index, sender)), None),
+            Order::First(index) => (None, Some(index)),
+        };
+        if let Some(member) = first.and_then(|index| roster.members.get(index))
+            && !self.finish_part(id, roster, member, ending).await
+        {
+            return;
+        }
         let finish = |(index, (member, has_refused)): (usize, (_, &bool))| {
             let (watched, has_refused) = (watched.take_if(|(it, _)| *it == index), *has_refused);
             async move {
                 let _watched = watched;
-                let ending = (outcome, is_atomic && is_committed);
-                has_refused || self.finish_part(id, roster, member, ending).await
+                has_refused
+                    || first == Some(index)
+                    || self.finish_part(id, roster, member, ending).await
             }
         };
         let finished =
@@ -123,6 +146,12 @@ impl Transactions {
             (TransactionId(unit.id), Roster { ring_epoch: unit.ring_epoch, members });
         let Some(outcome) = self.query(id, &roster).await else { return false };
         let finish = |member| self.finish_part(id, &roster, member, (outcome, true));
+        // The shard that orders messages goes first, as in `Order::First`, unless it is silent.
+        let publisher = self.routes().owner(Point::MIN).ok().and_then(|it| it.shard().incarnation);
+        let first = roster.members.iter().find(|it| Some(Incarnation(it.incarnation)) == publisher);
+        if let (Outcome::Committed, Some(first)) = (outcome, first) {
+            let _ = timeout(PATIENCE, finish(first)).await;
+        }
         let is_finished = !join_all(roster.members.iter().map(finish)).await.contains(&false);
         if is_finished {
             join_all(roster.members.iter().map(|it| self.ask(id, &roster, it, Step::Collect)))

@@ -27,6 +27,8 @@ const MAX_SCRIPTS: usize = 4_096;
 pub(crate) struct Forecast {
     /// A moving average of the time from sending a unit to its last vote.
     latency: Duration,
+    /// A moving average of the size of the replies that may be long, in bytes.
+    reply_bytes: usize,
     deficit: u32,
     /// The length of the last pause, or zero if commits have made up for it.
     pause: Duration,
@@ -41,6 +43,18 @@ impl Forecast {
     /// How long a part may wait for locks.
     pub(super) fn patience(&self) -> Duration {
         (PATIENCE_FACTOR * self.latency).clamp(MIN_PATIENCE, PATIENCE)
+    }
+
+    /// The expected size of a reply that may be long, or of one of its elements.
+    pub(crate) const fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    /// Records that `n_replies` such replies have taken `n_bytes` in total.
+    pub(crate) const fn record_replies(&mut self, n_replies: usize, n_bytes: usize) {
+        if let Some(each) = n_bytes.checked_div(n_replies) {
+            self.reply_bytes = (15 * self.reply_bytes + each) / 16;
+        }
     }
 
     pub(super) fn is_paused(&self, now: Duration) -> bool {

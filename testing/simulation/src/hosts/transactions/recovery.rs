@@ -172,6 +172,8 @@ pub(super) async fn count_situations(shared: &Shared) -> anyhow::Result<()> {
         ("ringkv_marked_read_repeats", Situation::MarkedReadRepeated),
         ("ringkv_marked_read_fallbacks", Situation::MarkedReadFellBack),
         ("ringkv_unit_fallbacks", Situation::UnitFellBack),
+        ("ringkv_voted_transactions", Situation::TransactionVoted),
+        ("ringkv_settled_runs", Situation::RunSettled),
     ] {
         (0..total(shared, field).await?).for_each(|_| shared.coverage.count(situation));
     }

@@ -26,8 +26,6 @@ const IDLE_THINK_FACTOR: u64 = 20;
 /// The longest wait for a reply in a calm run, before and after a router has failed.
 const MAX_CONTENDED_WAIT: Duration = Duration::from_secs(2);
 const MAX_BLOCKED_WAIT: Duration = Duration::from_secs(5);
-/// How an error names a nominee. Nothing else tells a client that its request was forwarded.
-const NOMINEE: &str = "contended key";
 
 pub(super) struct Session<'a> {
     pub(super) shared: &'a Shared,
@@ -127,9 +125,6 @@ impl<'a> Session<'a> {
             Some(ErrorKind::DiskFull) => self.shared.coverage.count(Situation::DiskFull),
             Some(ErrorKind::OutcomeUnknown) => {
                 self.shared.coverage.count(Situation::OutcomeUnknown);
-                if text.contains(NOMINEE) {
-                    self.shared.coverage.count(Situation::NomineeLost);
-                }
             }
             _ => {}
         }

@@ -1,5 +1,5 @@
-//! Shell. KEYS, SCAN, DBSIZE and RANDOMKEY across shards. They see what the shards have listed
-//! without locks, and on top of that the batch's writes. The guess for a miss is an empty database.
+//! Shell. KEYS, SCAN, DBSIZE and RANDOMKEY across shards. They see what the shards have listed,
+//! and on top of that the batch's writes. The guess for a miss is an empty database.
 
 use std::collections::BTreeSet;
 
