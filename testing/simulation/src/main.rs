@@ -31,7 +31,7 @@ use rand::SeedableRng as _;
 use shell::simulation;
 
 use driver::Report;
-use plan::{Plan, Workload};
+use plan::{Plan, StoppedClock, Workload};
 use shared::Shared;
 use trace::Trace;
 
@@ -48,13 +48,16 @@ struct Arguments {
     /// Give each shard three replicas.
     #[arg(long)]
     replicated: bool,
+    /// Pause the leaders' machines together with their clocks, instead of the usual faults.
+    #[arg(long, value_enum, requires = "replicated")]
+    stopped_clock: Option<StoppedClock>,
     /// Print every event. Set RUST_LOG to also print the programs' logs.
     #[arg(long)]
     trace: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, workload, replicated, trace } = Arguments::parse();
+    let Arguments { seed, workload, replicated, stopped_clock, trace } = Arguments::parse();
     if trace {
         print_logs();
     }
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         watchdog::start(seed);
     }
     let plan = if replicated { Plan::replicated(seed) } else { Plan::of(seed) };
+    let plan = Plan { stopped_clock, ..plan };
     let mut report = Report { seed, ..Report::default() };
     let outcome = run(plan.adapted_to(workload, seed), workload, Trace::new(trace), &mut report);
     report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));

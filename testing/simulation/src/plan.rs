@@ -70,6 +70,15 @@ pub(crate) enum Loss {
     Volume,
 }
 
+/// How leaders confirm reads in a run whose only fault is that their clocks stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum StoppedClock {
+    /// By leases, which assume a running clock. The run may find a stale read.
+    Leases,
+    /// By a quorum, as with `--leases false`.
+    Quorum,
+}
+
 /// The configuration and event schedule of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -78,6 +87,7 @@ pub(crate) struct Plan {
     pub(crate) is_calm: bool,
     /// The shard whose outage is the only fault, so that the others must keep serving.
     pub(crate) absent_shard: Option<usize>,
+    pub(crate) stopped_clock: Option<StoppedClock>,
     /// What the pipeline workload may lose.
     pub(crate) loss: Option<Loss>,
     /// Whether all clients of the transaction workload keep using one log, which gets a nominee.
@@ -208,6 +218,7 @@ impl Plan {
             is_replicated: false,
             is_calm: false,
             absent_shard: None,
+            stopped_clock: None,
             loss: None,
             has_hot_log: matches!(seed % 10, 1 | 4 | 7),
             freezes_routers: seed % 4 < 2,

@@ -17,7 +17,7 @@ use crate::checks::{self, Stores};
 use crate::coverage::Situation;
 use crate::driver::{Cluster, Report};
 use crate::hosts::client::HOT_KEY;
-use crate::plan::{Host, MACHINES, Rng, Workload};
+use crate::plan::{Host, MACHINES, Rng, StoppedClock, Workload};
 use crate::shared::{Phase, Shared};
 use crate::violation::require;
 use fault::{Fault, Target};
@@ -117,7 +117,9 @@ impl World {
     pub(crate) fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
         // The plan has already drawn from the sequence of `seed`.
         let mut rng = Rng::new(!seed);
-        let mut schedule = if shared.workload.spans_shards() {
+        let mut schedule = if shared.plan.stopped_clock.is_some() {
+            Schedule::with_stopped_clocks(&mut rng)
+        } else if shared.workload.spans_shards() {
             Schedule::for_transactions(seed, &shared.plan, &mut rng)
         } else {
             Schedule::of(seed, &mut rng)
@@ -125,7 +127,8 @@ impl World {
         if shared.workload == Workload::Pipelines {
             schedule.add_unit_faults(&mut rng);
         }
-        shared.reads_without_lease.set(schedule.reads_without_lease.is_some());
+        let uses_quorum = shared.plan.stopped_clock == Some(StoppedClock::Quorum);
+        shared.reads_without_lease.set(uses_quorum || schedule.reads_without_lease.is_some());
         let mut infrastructure =
             Infrastructure::new(Rc::clone(&shared), seed, &schedule, &mut rng)?;
         let skews = (0..MACHINES).flat_map(|machine| fault::skew(machine, &shared.plan, &mut rng));

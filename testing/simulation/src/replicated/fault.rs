@@ -6,6 +6,7 @@ use crate::plan::{Host, MACHINES, Plan, Rng};
 /// The most that a clock runs fast or slow, in parts per million. Two clocks then differ by just
 /// under the 10% that leases tolerate.
 const MAX_DRIFT_PPM: i64 = 47_000;
+const STOPPED_PPM: i64 = -1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -23,6 +24,9 @@ pub(super) enum Fault {
     FreezeLeaderMachine,
     /// Leaves the leader with one router, while its clock is slow and those of the others are fast.
     IsolateLeader,
+    /// Pauses the leader's machine and its clock, as a hypervisor can. It resumes with one router,
+    /// which has not heard of its successor.
+    StopLeaderClock,
     /// The leader can send to the other machines, but not receive from them.
     DeafLeader,
     /// The leader can receive from the other machines, but not send to them.
@@ -145,6 +149,13 @@ impl Fault {
                 effects.push(Effect::Drift(leader, -MAX_DRIFT_PPM));
                 effects.extend(followers.map(|it| Effect::Drift(it, MAX_DRIFT_PPM)));
                 effects
+            }
+            Self::StopLeaderClock => {
+                let cuts = [cut(own, peers.clone()), cut(Host::Router(0), peers)].concat();
+                let paused = vec![Effect::Freeze(leader), Effect::Drift(leader, STOPPED_PPM)];
+                return [paused, vec![Effect::Drift(leader, 0)]]
+                    .map(|effects| [effects, cuts.clone()].concat())
+                    .into();
             }
             Self::DeafLeader => peers.map(|peer| Effect::Block(peer, own)).collect(),
             Self::MuteLeader => peers.map(|peer| Effect::Block(own, peer)).collect(),

@@ -16,7 +16,7 @@ use super::fault::{Effect, servers};
 use super::schedule::Schedule;
 use crate::hosts::machine::Machine;
 use crate::hosts::{self, backup, client, controller, directory, router};
-use crate::plan::{Host, MACHINES, REPLICAS, Rng};
+use crate::plan::{Host, MACHINES, REPLICAS, Rng, StoppedClock};
 use crate::shared::{Request, Shared};
 use crate::violation::from_host;
 
@@ -272,7 +272,9 @@ impl Node {
         });
         let volumes = volumes.collect();
         let machine = Machine::new(config, address);
-        if schedule.reads_without_lease == Some(number) {
+        if schedule.reads_without_lease == Some(number)
+            || shared.plan.stopped_clock == Some(StoppedClock::Quorum)
+        {
             machine.configure_replicas(|_, replication| replication.uses_leases = false);
         }
         let sync_latency_ms = rng.between(0, 4).into();

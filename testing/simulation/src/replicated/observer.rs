@@ -139,7 +139,8 @@ impl Observer {
             let raft = replica.probe.raft();
             let own_time = since_boot_of(nodes[replica.node].address, now);
             let left = raft.lease_until.unwrap_or_default().saturating_sub(own_time);
-            let has_lease = !left.is_zero();
+            // A stopped clock always breaks the leases. What counts then is what clients see.
+            let has_lease = !left.is_zero() && shared.plan.stopped_clock.is_none();
             require!(
                 !has_lease || group.leader == replica.node,
                 OneLease,

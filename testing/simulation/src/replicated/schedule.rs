@@ -104,6 +104,17 @@ impl Schedule {
         schedule
     }
 
+    /// Pauses one leader after another, for longer than an election takes.
+    pub(super) fn with_stopped_clocks(rng: &mut Rng) -> Self {
+        let pause = |_| Step::Endure(Fault::StopLeaderClock, rng.between(600, 3_000).into());
+        Self {
+            leases: [Some(400); MACHINES],
+            reads_without_lease: None,
+            replace_after: Duration::from_secs(600),
+            steps: (0..REPLICAS).map(pause).collect(),
+        }
+    }
+
     /// Like [`Self::of`], but interrupts commits just before the ring changes, so that
     /// handoffs and failovers meet unfinished transactions.
     pub(super) fn for_transactions(seed: u64, plan: &Plan, rng: &mut Rng) -> Self {
