@@ -12,7 +12,7 @@
 #   buildah bud --target prebuilt --file Containerfile --tag ringkv DIRECTORY
 
 # Keep in sync with rust-toolchain.toml.
-ARG RUST_VERSION=1.95.0
+ARG RUST_VERSION=1.100.1
 
 # The image has no shell for mkdir and chown, so its data directory is a copy of this empty stage.
 FROM scratch AS empty

@@ -23,7 +23,6 @@ mod succession;
 mod survey;
 mod wire;
 
-use std::convert::Infallible;
 use std::os::unix::process::CommandExt as _;
 
 use engine::fatal;
@@ -47,7 +46,7 @@ pub(crate) use survey::{Condition, Survey};
 
 /// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.
 #[inline]
-pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infallible, RunError> {
+pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<!, RunError> {
     let (handle, inbox) = Handle::new();
     stop_on_signal(config, handle.clone())?;
     let standby = start_raft_loop(config, replication, &handle, inbox)?;

@@ -1,7 +1,6 @@
 //! Shell. Measures the space on a host's volume.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,10 +28,10 @@ pub(crate) async fn watch(
     config: &Config,
     stores: impl Fn() -> StoreDirs,
     publish: impl Fn(Volume),
-) -> Infallible {
+) -> ! {
     // A simulation must not depend on the machine that runs it.
     if cfg!(feature = "simulation") {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     loop {
         let started = Instant::now();

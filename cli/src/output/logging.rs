@@ -51,7 +51,9 @@ pub(crate) fn start(default: &str, options: LogOptions) -> Result<Terminal, Fail
     let json = matches!(options.log_format, Format::Json).then(json_log::enable);
     let terminal = Terminal::new();
     let given = std::env::var(EnvFilter::DEFAULT_ENV).unwrap_or_default();
-    let filter = EnvFilter::try_new(complete_filter(&given, default)).map_err(|error| {
+    // lsm-tree warns about its small block cache, although the engine reads through its own.
+    let directives = format!("lsm_tree::tree=error,{}", complete_filter(&given, default));
+    let filter = EnvFilter::try_new(directives).map_err(|error| {
         let what = "is not a valid log filter (example: info,kvnode=debug)";
         Failure::usage(format!("RUST_LOG={given:?} {what}: {error}"))
     })?;

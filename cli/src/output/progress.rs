@@ -105,7 +105,7 @@ impl Progress {
 
     fn speed_and_eta(&self) -> [Option<String>; 2] {
         let (moved, total) = self.bytes;
-        let rate = Some(self.rate).filter(|_| !self.is_finished);
+        let rate = (!self.is_finished).then_some(self.rate);
         [rate.and_then(|rate| rate.speed()), rate.and_then(|rate| rate.eta(total - moved))]
     }
 }

@@ -45,7 +45,7 @@ fn show_warnings(terminal: &Terminal, reading: &Reading, n_shown: &mut usize) {
     *n_shown = reading.warnings.len();
 }
 
-async fn show(progress: &Progress, n_warnings: &mut usize) -> std::convert::Infallible {
+async fn show(progress: &Progress, n_warnings: &mut usize) -> ! {
     let terminal = Terminal::new();
     let bar = terminal.bar(TEMPLATE);
     bar.set_length(BAR_LENGTH);

@@ -3,7 +3,6 @@
 //! The client connects to a port of the plugin, which relays each connection through a new
 //! port-forward. When a router goes away, the client therefore reconnects to another one.
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::net::Ipv4Addr;
@@ -137,7 +136,7 @@ fn connection_options(port: u16, user: Option<&str>, tls: Option<&TlsOptions>) -
 }
 
 /// Relays one connection at a time, which is all that the client needs.
-async fn relay(listener: TcpListener, cluster: &Cluster, first: Forward) -> Infallible {
+async fn relay(listener: TcpListener, cluster: &Cluster, first: Forward) -> ! {
     let mut acceptor = Acceptor::new(listener);
     let (mut previous, mut first) = (first.pod.clone(), Some(first));
     loop {

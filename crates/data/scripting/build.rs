@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+// Only its C sources are used.
+use lua_src as _;
+
 const PATCHED_FILE: &str = "lstring.c";
 const SAMPLING: &str = "size_t step = (l>>5)+1;";
 const NO_SAMPLING: &str = "size_t step = 1;";
@@ -20,7 +23,7 @@ edition = "2024"
 [lib]
 path = "none.rs"
 [dependencies]
-lua-src = "=550.0.0"
+lua-src = "=551.1.1"
 [workspace]
 "#;
 

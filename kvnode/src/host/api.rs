@@ -1,7 +1,6 @@
 //! Shell. Serves `/admin/v1/host`: `GET` long-polls the host's state, and `POST` sends a command.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use axum::extract::{Query, State};
 use axum::response::Response;
@@ -77,7 +76,7 @@ impl HostApi {
     }
 
     /// Keeps measuring the volume. Long polls are not woken, as they end within a second anyway.
-    pub(super) async fn measure_volume(self, config: &Config) -> Infallible {
+    pub(super) async fn measure_volume(self, config: &Config) -> ! {
         let store = |shard: &String| (shard.clone(), replica_dir(config, shard).join(STORE_DIR));
         let stores = || self.state.borrow().replicas.keys().map(store).collect();
         let publish = |mut volume: capacity::Volume| {

@@ -6,7 +6,6 @@ mod healing;
 #[cfg(feature = "simulation")]
 pub(super) mod simulated;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
@@ -155,12 +154,7 @@ impl Process {
         }
     }
 
-    async fn poll(
-        &self,
-        port: u16,
-        unresponsive: &Notify,
-        last_state: &mut ReplicaState,
-    ) -> Infallible {
+    async fn poll(&self, port: u16, unresponsive: &Notify, last_state: &mut ReplicaState) -> ! {
         let address = SocketAddr::new(own_address(&self.config), port).to_string();
         let Access { token, tls, .. } = &self.config.access;
         let client =

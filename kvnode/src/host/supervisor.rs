@@ -2,7 +2,6 @@
 //! commands. It makes no placement decisions, and keeps its replicas running without the operator.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
@@ -88,7 +87,7 @@ async fn poll_hosts(
     mut polls: HostWatch,
     mut addresses: watch::Receiver<HostAddresses>,
     mut own: watch::Receiver<HostState>,
-) -> Infallible {
+) -> ! {
     let started = Instant::now();
     let mut reports = polls.subscribe();
     let mut scope = PollScope::default();

@@ -1,7 +1,6 @@
 //! Shell. Runs a replica as a simulated process, whose threads are tasks.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -195,7 +194,7 @@ impl ReplicaProbe {
         standby: Standby,
         config: &Config,
         handle: &Handle,
-    ) -> Result<Infallible, RunError> {
+    ) -> Result<!, RunError> {
         let shard = standby.elected(config).await?;
         let owned = config.clone();
         let (listeners, opened) = blocking::allow(async move { shard.open(&owned) }).await?;

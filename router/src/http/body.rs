@@ -1,7 +1,6 @@
 //! Shell. Receives and sends HTTP bodies within the memory budget.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 
 use axum::body::{Body, HttpBody as _};
 use axum::http::{StatusCode, header};
@@ -86,7 +85,7 @@ pub(super) fn respond(mut pieces: VecDeque<Bytes>, mut account: Account) -> Resp
     if n_bytes <= MAX_ALLOWANCE_BYTES {
         return pieces.make_contiguous().concat().into_response();
     }
-    let (sender, mut receiver) = mpsc::channel::<Result<Bytes, Infallible>>(4);
+    let (sender, mut receiver) = mpsc::channel::<Result<Bytes, !>>(4);
     tokio::spawn(async move {
         for piece in pieces {
             for chunk in piece.chunks(CHUNK_BYTES) {

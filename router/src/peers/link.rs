@@ -2,7 +2,6 @@
 //! passes messages between routers. The connection is a feed without subscriptions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -124,7 +123,7 @@ struct Link<'a> {
 
 impl Link<'_> {
     /// Exchanges messages until the connection fails.
-    async fn run(&mut self, outbox: &mut Inbox) -> io::Result<Infallible> {
+    async fn run(&mut self, outbox: &mut Inbox) -> io::Result<!> {
         self.feed.push(&feed::Request::Join(self.peers.id));
         loop {
             self.feed.flush().await?;

@@ -1,7 +1,6 @@
 //! A fake API server that lists and watches one KvCluster and the endpoints of its storage pods.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -111,7 +110,7 @@ async fn handle(
         let (server, plural) = (server.clone(), plural.clone());
         async move {
             let (line, after) = server.next(&plural, after).await?;
-            Some((Ok::<_, Infallible>(line), after))
+            Some((Ok::<_, !>(line), after))
         }
     });
     Body::from_stream(lines).into_response()

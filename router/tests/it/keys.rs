@@ -5,12 +5,12 @@ use crate::world::{World, key_in, part};
 fn commands_reach_the_owner_of_their_key() {
     let world = World::start(3);
     let mut client = world.client();
-    for index in 0..3 {
+    for (index, shard) in world.shards.iter().enumerate() {
         let key = key_in(part(index, 3));
         let commands = [format!("SET {key} {index}"), format!("GET {key}")];
         client.send_all(&commands);
         client.expect(["OK", &index.to_string()]);
-        assert_eq!(world.shards[index].executed(), commands);
+        assert_eq!(shard.executed(), commands);
     }
     assert_eq!(client.call("GET nothing"), "nil");
 }

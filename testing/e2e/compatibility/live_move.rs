@@ -3,7 +3,6 @@
 //! The tests run the RedisShake binary that `REDIS_SHAKE` names. Without one, they send the
 //! commands of its scan mode themselves.
 
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::{env, fs};
 
@@ -77,11 +76,7 @@ async fn read(client: &mut Client) -> anyhow::Result<Contents> {
     Ok(contents)
 }
 
-async fn run_redis_shake(
-    program: &OsStr,
-    source: &str,
-    target: &RedisServer,
-) -> anyhow::Result<Infallible> {
+async fn run_redis_shake(program: &OsStr, source: &str, target: &RedisServer) -> anyhow::Result<!> {
     let settings = MANUAL.split("```").find_map(|block| block.strip_prefix("toml"));
     let settings = settings.context("the manual has no settings")?;
     let settings =
@@ -92,7 +87,7 @@ async fn run_redis_shake(
     bail!("RedisShake exited: {:?}", command.output().await?)
 }
 
-async fn scan_and_follow(source: &str, target: &RedisServer) -> anyhow::Result<Infallible> {
+async fn scan_and_follow(source: &str, target: &RedisServer) -> anyhow::Result<!> {
     let mut events = Client::connect(source).await?;
     let mut source = Client::connect(source).await?;
     let mut target = target.client().await?;

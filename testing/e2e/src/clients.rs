@@ -401,7 +401,7 @@ impl Worker {
             let text = format!("{}: {text}", name.unwrap_or_default());
             self.history.record_error(kind, &keys, called, text);
         }
-        self.client = Some(client).filter(|_| broken.is_none());
+        self.client = broken.is_none().then_some(client);
         outcomes
     }
 

@@ -159,8 +159,8 @@ fn string_or_hash(string: &Reply, hash: &Reply) -> Option<Value> {
     match (string, hash) {
         (Reply::Bulk(Some(value)), _) => Some(Value::String(value.clone())),
         (_, Reply::Array(words)) if !words.is_empty() => {
-            let pairs = words.chunks_exact(2);
-            Some(Value::Hash(pairs.map(|pair| (bytes(&pair[0]), bytes(&pair[1]))).collect()))
+            let pairs = words.as_chunks().0.iter();
+            Some(Value::Hash(pairs.map(|[field, value]| (bytes(field), bytes(value))).collect()))
         }
         _ => None,
     }

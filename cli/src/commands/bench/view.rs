@@ -1,6 +1,5 @@
 //! Shell. Shows benchmark progress as a bar on a terminal, or as periodic lines otherwise.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bench::{Phase, Plan, Progress};
@@ -15,7 +14,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const TEMPLATE: &str = "{prefix} [{bar:30}] {wide_msg}";
 
 /// Displays progress until the future is dropped, which clears the bar.
-pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infallible {
+pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> ! {
     let terminal = Terminal::new();
     let bar =
         terminal.is_interactive().then(|| terminal.bar(TEMPLATE).with_prefix(title.to_owned()));

@@ -1,7 +1,6 @@
 //! Shell. Polls a cluster during a benchmark, to record when handoffs are in progress.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use shell::clock::{Clock, SystemClock};
@@ -27,8 +26,8 @@ pub(super) async fn poll_handoffs(
     cluster: Option<&ClusterClient>,
     clock: SystemClock,
     samples: &RefCell<Vec<(Duration, u64)>>,
-) -> Infallible {
-    let Some(cluster) = cluster else { return std::future::pending().await };
+) -> ! {
+    let Some(cluster) = cluster else { std::future::pending().await };
     let mut n_active_before = 0;
     loop {
         let requested_at = clock.monotonic();

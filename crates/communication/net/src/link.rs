@@ -245,7 +245,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_link_does_not_keep_the_buffer_of_a_long_frame() {
-        let mut link = Link::from_halves(tokio::io::simplex(MAX_READ_BYTES));
+        let (writer, reader) = tokio::io::duplex(MAX_READ_BYTES);
+        let mut link = Link::from_halves((reader, writer));
         for length in [MAX_SHORT_FRAME_BYTES, 1] {
             let mut frame = vec![7; LENGTH_BYTES + length];
             set_frame_len(&mut frame);

@@ -29,6 +29,7 @@ pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
     ];
+    #[expect(deprecated, reason = "AWS-LC, the other provider, is a large C library to build")]
     let mut provider = crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| !preferred.contains(&suite.suite()));
     Arc::new(provider)

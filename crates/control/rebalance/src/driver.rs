@@ -1,7 +1,6 @@
 //! Shell. The coordinator's main loop. Each round polls the shards, plans, and executes the plan.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -411,7 +410,7 @@ impl<S: RingStore> Driver<S> {
 }
 
 /// Forwards address changes to routers immediately, even if a round is stuck on an old address.
-async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> Infallible {
+async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> ! {
     while directory.changed().await.is_ok() {
         let known = shared.membership.borrow().clone();
         if let Some(known) = known {

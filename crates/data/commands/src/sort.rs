@@ -172,7 +172,7 @@ fn look_up(
     ctx.work.read(0, entry.value.len())?;
     match field {
         Some(field) => hash::field_in(ctx, &key, entry, field),
-        None => Ok(Some(entry.value).filter(|_| entry.kind == Kind::String)),
+        None => Ok((entry.kind == Kind::String).then_some(entry.value)),
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn c_string(bytes: &[u8]) -> &[u8] {
 pub(crate) fn entries<'a>(
     table: &'a Table,
     meter: &'a Meter,
-) -> Result<mlua::TablePairs<'a, Value, Value>, Abort> {
+) -> Result<mlua::table::TablePairs<'a, Value, Value>, Abort> {
     // Traversal time depends on the table's peak size, even if the table is empty now.
     meter.check_time()?;
     if let Some(metatable) = table.metatable()

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
 use planted::Bug;
 use resp::redis::{Reply, script_sha};
@@ -116,7 +117,7 @@ impl Interpreter {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         // Use full collections, because incremental ones cannot keep up with long strings.
-        lua.gc_set_step_multiplier(0);
+        lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().step_multiplier(0)));
         let meter = Rc::new(Meter::new(progress));
         let sandbox = library::install(&lua, &meter)?;
         // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.

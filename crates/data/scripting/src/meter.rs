@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mlua::state::{GcIncParams, GcMode};
 use mlua::{HookTriggers, Lua, VmState};
 use shell::clock::thread_time;
 
@@ -198,7 +199,8 @@ impl Meter {
         // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.
         let live = lua.used_memory().max(1);
         let percent = (live + self.max_memory_bytes()) / 2 * 100 / live;
-        lua.gc_set_pause(percent.clamp(105, 200) as i32);
+        let pause = GcIncParams::default().pause(percent.clamp(105, 200) as i32);
+        lua.gc_set_mode(GcMode::Incremental(pause));
         self.adjust_hook(lua)
     }
 }

@@ -1,6 +1,7 @@
 //! Pure. Parses the shebang line of a script or a library, and compiles a script.
 
-use mlua::{ChunkMode, Function, Lua};
+use mlua::chunk::ChunkMode;
+use mlua::{Function, Lua};
 use resp::redis::{MAX_SCRIPT_BYTES, SCRIPT_FLAGS};
 
 use crate::failure::Abort;

@@ -100,7 +100,7 @@ impl HybridClock {
         let now = self.wall_version();
         let next = |last: u64| now.max(last.saturating_add(1));
         let updated =
-            self.0.last.fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(next(last)));
+            self.0.last.try_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(next(last)));
         let (Ok(last) | Err(last)) = updated;
         self.wait_until_reserved(next(last));
         next(last)

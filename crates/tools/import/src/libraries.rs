@@ -79,8 +79,8 @@ impl Libraries {
         }
         for library in reply.items() {
             let field = |name: &str| {
-                let is_field = |pair: &&[Reply]| pair[0].text().is_some_and(|it| it == name);
-                library.items().chunks_exact(2).find(is_field)?[1].text().cloned()
+                let is_field = |pair: &&[Reply; 2]| pair[0].text().is_some_and(|it| it == name);
+                library.items().as_chunks().0.iter().find(is_field)?[1].text().cloned()
             };
             let name = field("library_name").unwrap_or_default();
             match field("library_code").filter(|code| code.len() <= MAX_LIBRARY_BYTES) {

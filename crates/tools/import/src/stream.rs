@@ -1,7 +1,6 @@
 //! Shell. Follows the replication stream of one server, only to learn which keys change.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +38,7 @@ pub(crate) type Positions = BTreeMap<String, Position>;
 pub(crate) struct Stream {
     pub(crate) run_id: String,
     position: Arc<Mutex<Position>>,
-    task: JoinHandle<io::Result<Infallible>>,
+    task: JoinHandle<io::Result<!>>,
 }
 
 impl Stream {
@@ -126,7 +125,7 @@ async fn follow(
     specs: KeySpecs,
     position: Arc<Mutex<Position>>,
     changes: Arc<Mutex<Changes>>,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let Connection { mut reader, mut writer, .. } = connection;
     if is_full {
         reader.skip_rdb().await?;

@@ -10,7 +10,6 @@ mod votes;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,7 +198,7 @@ impl<'a, 'batch> Attempt<'a, 'batch> {
     }
 
     /// Renews the tickets, until dropped. The next step finds out if one has ended.
-    pub(super) async fn renew(&self) -> Infallible {
+    pub(super) async fn renew(&self) -> ! {
         loop {
             sleep(RENEW_INTERVAL).await;
             for (index, peer, _) in self.tickets() {

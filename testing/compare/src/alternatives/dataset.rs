@@ -46,7 +46,7 @@ impl Dataset {
     /// Writes one `SET` command for each key.
     pub(super) fn write_commands(&self, output: impl Write) -> io::Result<()> {
         let mut output = BufWriter::with_capacity(WRITE_BUFFER_BYTES, output);
-        let values = self.text.chunks_exact(VALUE_BYTES as usize).cycle();
+        let values = self.text.as_chunks::<{ VALUE_BYTES as usize }>().0.iter().cycle();
         for (key, value) in (0..self.keys).map(key).zip(values) {
             write!(output, "*3\r\n$3\r\nSET\r\n${KEY_BYTES}\r\n{key}\r\n${VALUE_BYTES}\r\n")?;
             output.write_all(value)?;

@@ -1,7 +1,5 @@
 //! Shell. Runs applications whose URL leads to several routers, as that of a Service does.
 
-use std::convert::Infallible;
-
 use anyhow::{Context, ensure};
 use e2e::cluster::{LocalCluster, ROUTER_THREADS, SETTLE_TIMEOUT};
 use e2e::network::Party;
@@ -74,7 +72,7 @@ fn pytest(
 }
 
 /// Forwards each connection to the next router.
-async fn balance(listener: TcpListener, routers: Vec<String>) -> anyhow::Result<Infallible> {
+async fn balance(listener: TcpListener, routers: Vec<String>) -> anyhow::Result<!> {
     loop {
         for address in &routers {
             let (mut client, _) = listener.accept().await?;

@@ -92,7 +92,7 @@ pub(super) fn compare_raw(sent: &[u8], ours: &[u8], theirs: &[u8]) -> Verdict {
 
 /// Whether any line or argument lacks a proper CRLF terminator.
 fn is_loose(sent: &[u8]) -> bool {
-    let pairs = [b' '].iter().chain(sent).zip(sent.iter().chain(b" "));
+    let pairs = b" ".iter().chain(sent).zip(sent.iter().chain(b" "));
     let is_bare = |(before, byte): (&u8, &u8)| (*before == b'\r') != (*byte == b'\n');
     pairs.into_iter().any(is_bare) || (0..sent.len()).any(|at| has_bad_bulk_length(&sent[at..]))
 }

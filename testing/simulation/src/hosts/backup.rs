@@ -4,7 +4,6 @@
 mod archiver;
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -106,7 +105,7 @@ impl Backup {
         }
     }
 
-    async fn count_up(&self) -> Infallible {
+    async fn count_up(&self) -> ! {
         let mut routers = self.writer_router.subscribe();
         loop {
             let router = routers.wait_for(Option::is_some).await.ok().and_then(|router| *router);

@@ -2,7 +2,6 @@
 //! system: it starts, re-executes, freezes and kills their processes.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::rc::Rc;
 
@@ -92,7 +91,7 @@ impl Machine {
         self.replicas().iter().for_each(|replica| to_replica(replica));
     }
 
-    async fn keep_host_running(self: Rc<Self>) -> anyhow::Result<Infallible> {
+    async fn keep_host_running(self: Rc<Self>) -> anyhow::Result<!> {
         loop {
             let process = Process::new(&self.config.name, self.address);
             self.host.replace(Some(process.clone()));

@@ -1,7 +1,5 @@
 //! Shell. Applies the TLS settings to an HTTP server's connections and requests.
 
-use std::convert::Infallible;
-
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use hyper::body::Incoming;
@@ -72,7 +70,7 @@ impl Security {
         routes: &Router,
         request: Request<Incoming>,
         is_tls: bool,
-    ) -> Result<Response, Infallible> {
+    ) -> Result<Response, !> {
         let path = request.uri().path();
         let is_allowed = is_tls
             || self.default_scope().mode().accepts_plaintext()

@@ -75,6 +75,7 @@ fn only_clients_may_use_tls_1_2() {
     let own = issued(&authority(), CLUSTER, days(-1, 1));
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(&own.ca).unwrap()).unwrap();
+    #[expect(deprecated, reason = "it is the only provider that is built")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS12])

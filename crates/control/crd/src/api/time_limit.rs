@@ -83,7 +83,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use futures_util::{StreamExt as _, stream};
     use http_body_util::StreamBody;
@@ -102,9 +101,9 @@ mod tests {
             if !responds {
                 std::future::pending::<()>().await;
             }
-            let line = Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"{}\n")));
+            let line = Ok::<_, !>(Frame::data(Bytes::from_static(b"{}\n")));
             let body = StreamBody::new(stream::iter([line]).chain(stream::pending()));
-            Ok::<_, Infallible>(Response::new(body))
+            Ok::<_, !>(Response::new(body))
         });
         ClientBuilder::new(service, "default").with_layer(&TimeLimitLayer(LIMIT)).build()
     }

@@ -119,7 +119,7 @@ pub(crate) fn page_of(frames: &[(u64, Bytes)], query: LogQuery) -> Option<LogPag
     }
     let Ok(page) = index.page(query, |span| {
         let frames = frames.iter().skip(span.offset as usize).take(span.n_bytes as usize);
-        Ok::<_, std::convert::Infallible>(frames.map(|(_, body)| body.clone()).collect())
+        Ok::<_, !>(frames.map(|(_, body)| body.clone()).collect())
     });
     page
 }

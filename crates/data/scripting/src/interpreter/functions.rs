@@ -123,7 +123,7 @@ fn describe(registered: &Table, n_bytes_left: &mut usize) -> Result<Vec<Function
     let functions = registered.sequence_values::<Table>().map(|entry| {
         let entry = entry?;
         let name: String = entry.raw_get("name")?;
-        let description: Option<mlua::String> = entry.raw_get("description")?;
+        let description: Option<mlua::LuaString> = entry.raw_get("description")?;
         let description = description.map(|text| Bytes::copy_from_slice(&text.as_bytes()));
         let n_bytes = name.len() + description.as_ref().map_or(0, Bytes::len);
         *n_bytes_left = n_bytes_left.checked_sub(n_bytes).ok_or(Abort::RegistrationSize)?;

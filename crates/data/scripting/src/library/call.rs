@@ -23,7 +23,7 @@ impl Call<'_> {
     }
 
     /// Returns an argument as a string, converting a number.
-    pub(super) fn string(&self, position: usize) -> Result<mlua::String, LibraryError> {
+    pub(super) fn string(&self, position: usize) -> Result<mlua::LuaString, LibraryError> {
         let string = self.lua.coerce_string(self.value(position).clone())?;
         string.ok_or_else(|| self.wrong_type(position, "string"))
     }
@@ -68,7 +68,7 @@ impl Call<'_> {
     pub(super) fn build_string(
         &self,
         write: impl FnOnce(&mut Buffer<'_>) -> Result<(), LibraryError>,
-    ) -> Result<mlua::String, LibraryError> {
+    ) -> Result<mlua::LuaString, LibraryError> {
         let mut buffer = Buffer::new(self.meter);
         write(&mut buffer)?;
         Ok(self.lua.create_string(buffer.as_bytes())?)

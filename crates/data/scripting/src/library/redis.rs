@@ -47,7 +47,7 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
 }
 
 /// Builds the text for `redis.error_reply`. The first word is the code, unless it is the only word.
-fn error_text(call: &Call<'_>) -> Result<mlua::String, LibraryError> {
+fn error_text(call: &Call<'_>) -> Result<mlua::LuaString, LibraryError> {
     let text = call.string(1)?;
     let text = text.as_bytes();
     let text = c_string(text.strip_prefix(b"-").unwrap_or(&text));

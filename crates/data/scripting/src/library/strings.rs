@@ -113,7 +113,9 @@ fn captured<'a>(
 }
 
 /// Returns the text, the pattern and the maximum number of replacements for `string.gsub`.
-fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), LibraryError> {
+fn gsub_arguments(
+    call: &Call<'_>,
+) -> Result<(mlua::LuaString, mlua::LuaString, i32), LibraryError> {
     let (text, pattern) = (call.string(1)?, call.string(2)?);
     let max = call.integer_or(4, i32::MAX.into())? as i32;
     let is_anchored = pattern.as_bytes().starts_with(b"^");
@@ -121,7 +123,7 @@ fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), 
 }
 
 /// `string.gsub` with a string as the replacement.
-fn substitute(call: &Call<'_>) -> Result<(mlua::String, i32), LibraryError> {
+fn substitute(call: &Call<'_>) -> Result<(mlua::LuaString, i32), LibraryError> {
     let (text, pattern, max) = gsub_arguments(call)?;
     let template = call.lua.coerce_string(call.value(3).clone())?;
     let template =

@@ -141,7 +141,7 @@ fn garbage_does_not_count_as_memory() {
 
 #[test]
 fn keys_arguments_and_replies_count_as_memory() {
-    let long = [b'a', b'b', b'c', b'd'].map(|byte| vec![byte; MAX_MEMORY_BYTES / 4]);
+    let long = b"abcd".map(|byte| vec![byte; MAX_MEMORY_BYTES / 4]);
     let long: Vec<&[u8]> = long.iter().map(Vec::as_slice).collect();
     let run = |text: &'static str, keys: &[&[u8]], arguments: &[&[u8]]| {
         let script =

@@ -169,7 +169,7 @@ impl Pool {
 
     fn try_take(&self, bytes: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.capacity);
-        self.used.fetch_update(SeqCst, SeqCst, add).is_ok()
+        self.used.try_update(SeqCst, SeqCst, add).is_ok()
     }
 
     /// The caller must hold a [`Waiting`], or releases would not wake it.

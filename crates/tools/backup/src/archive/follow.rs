@@ -9,7 +9,6 @@ mod maintenance;
 mod writer;
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -240,7 +239,7 @@ impl<'a> Archiver<'a> {
         Err(unarchived(self.request.borrow().restorable_ms))
     }
 
-    async fn publish_all(&self, mut cuts: mpsc::Receiver<Cut>) -> Result<Infallible, Error> {
+    async fn publish_all(&self, mut cuts: mpsc::Receiver<Cut>) -> Result<!, Error> {
         while let Some(cut) = cuts.recv().await {
             let writer = self.retry(async || self.writer_for(&cut).await).await?;
             let former = self.writer.replace(Some(Rc::clone(&writer)));
@@ -329,7 +328,7 @@ impl<'a> Archiver<'a> {
         Ok(())
     }
 
-    async fn copy_bases(&self) -> Result<Infallible, Error> {
+    async fn copy_bases(&self) -> Result<!, Error> {
         let mut failures = Failures::default();
         loop {
             let marker = SnapshotId(OsRng.next_u128());

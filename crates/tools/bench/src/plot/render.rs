@@ -1,7 +1,5 @@
 //! Pure. Renders a scene as SVG or PNG. The output does not depend on installed fonts.
 
-use std::convert::Infallible;
-
 use anyhow::anyhow;
 use plotters_backend::text_anchor::{HPos, Pos, VPos};
 use plotters_backend::{
@@ -145,7 +143,7 @@ impl TextStyle<'_> {
 }
 
 impl BackendTextStyle for TextStyle<'_> {
-    type FontError = Infallible;
+    type FontError = !;
 
     fn color(&self) -> BackendColor {
         BackendColor { alpha: 1.0, rgb: self.text.colour }
@@ -172,7 +170,7 @@ impl BackendTextStyle for TextStyle<'_> {
         FontFamily::Name(FAMILY)
     }
 
-    fn layout_box(&self, text: &str) -> Result<((i32, i32), (i32, i32)), Infallible> {
+    fn layout_box(&self, text: &str) -> Result<((i32, i32), (i32, i32)), !> {
         let sizes = self.line().map_or((0.0, 0.0), |line| (line.width(text), line.capital()));
         Ok(((0, 0), (pixel(sizes.0), pixel(sizes.1))))
     }
@@ -182,7 +180,7 @@ impl BackendTextStyle for TextStyle<'_> {
         text: &str,
         (left, top): BackendCoord,
         mut draw: D,
-    ) -> Result<Result<(), E>, Infallible> {
+    ) -> Result<Result<(), E>, !> {
         let mut result = Ok(());
         if let Some(line) = self.line() {
             line.draw(text, |x, y, cover| {

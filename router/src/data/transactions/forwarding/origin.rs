@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -235,7 +234,7 @@ impl Forward {
     }
 
     /// Withdraws a blocking command once its client has left, so that no popped element is lost.
-    async fn watch_blocked_client(&self, number: u64, stamp: Duration) -> Infallible {
+    async fn watch_blocked_client(&self, number: u64, stamp: Duration) -> ! {
         if self.entries.iter().any(|it| matches!(it.job.request.body(), Body::Attempt(..))) {
             while !self.is_obsolete() {
                 sleep(BLOCKED_CHECK_INTERVAL).await;

@@ -75,7 +75,7 @@ impl Position {
     pub(super) fn geohash(self) -> Bytes {
         let hash = self.hash(ALL_LATITUDES);
         let digit = |n: u32| DIGITS[(hash >> (2 * AXIS_BITS - 5 * n)) as usize % DIGITS.len()];
-        (1..=10).map(digit).chain([b'0']).collect()
+        (1..=10).map(digit).chain(*b"0").collect()
     }
 
     /// The great-circle distance, by the haversine formula.

@@ -10,7 +10,7 @@ use crate::limits::MAX_NESTING;
 use crate::meter::{Buffer, Meter};
 use crate::number::{as_number, number_text, to_i32};
 
-pub(super) fn encode(call: &Call<'_>, settings: Settings) -> Result<mlua::String, LibraryError> {
+pub(super) fn encode(call: &Call<'_>, settings: Settings) -> Result<mlua::LuaString, LibraryError> {
     call.build_string(|out| Encoder { out, meter: call.meter, settings }.value(call.value(1), 0))
 }
 

@@ -1,6 +1,5 @@
 //! Shell. Cuts the shards' logs at regular intervals, whether or not the storage keeps up.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 
 use bulk::{Cluster, Progress};
@@ -30,7 +29,7 @@ pub(super) async fn take_all(
     archiver: &Archiver<'_>,
     reconnect: &dyn Fn() -> Option<Cluster>,
     queue: Sender<Cut>,
-) -> Result<Infallible, Error> {
+) -> Result<!, Error> {
     let mut previous: Option<(Cut, Settings)> = None;
     let mut failures = Failures::default();
     loop {

@@ -1,7 +1,5 @@
 //! Shell. Checks the files that new points need, and prunes the archive.
 
-use std::convert::Infallible;
-
 use shell::clock::{Clock as _, SystemClock};
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout_at};
 
@@ -36,7 +34,7 @@ impl Pass {
     }
 }
 
-pub(super) async fn run(archiver: &Archiver<'_>) -> Infallible {
+pub(super) async fn run(archiver: &Archiver<'_>) -> ! {
     let mut pass = Pass::new();
     loop {
         archiver.cut_closed.notified().await;

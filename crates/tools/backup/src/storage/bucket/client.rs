@@ -26,6 +26,7 @@ type Built = Result<Box<dyn ObjectStore>, String>;
 /// Builds a client, without sending any request. An error is a message for the user.
 pub(super) fn build(provider: Provider, bucket: &str, options: &StorageOptions) -> Built {
     // This fails only if a provider is already installed.
+    #[expect(deprecated, reason = "it is the provider of the tls crate")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     match provider {
         Provider::S3 => s3(bucket, options),

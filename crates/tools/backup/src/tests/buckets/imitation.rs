@@ -2,7 +2,6 @@
 //! listings, deletions, errors and directories, and with faults that a test can inject.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -165,7 +164,7 @@ impl Imitation {
         let body = if let Some(Fault::Stall(time)) = fault {
             let rest = data.split_off(1);
             let rest = stream::once(sleep(time)).map(move |()| rest.clone());
-            Body::from_stream(stream::iter([data]).chain(rest).map(Ok::<_, Infallible>))
+            Body::from_stream(stream::iter([data]).chain(rest).map(Ok::<_, !>))
         } else {
             Body::from(data)
         };
