@@ -33,14 +33,21 @@ impl Image<'_> {
     ///
     /// # Errors
     /// Fails if a file cannot be read or written.
-    pub fn pack_with(&self, settings: Value, names: &[&str], archive: &Path) -> anyhow::Result<()> {
+    pub fn pack_with(
+        &self,
+        mut settings: Value,
+        names: &[&str],
+        archive: &Path,
+    ) -> anyhow::Result<()> {
         let directory = archive.with_extension("unpacked");
         let root = directory.join("root");
         fs::create_dir_all(&root).with_context(|| format!("cannot create {}", root.display()))?;
         fs::copy(self.program, root.join(self.file))
             .with_context(|| format!("cannot copy {}", self.program.display()))?;
         let layer = directory.join("layer.tar");
-        for library in libraries(self.program) {
+        let libraries = libraries(self.program);
+        add_library_path(&mut settings, &libraries);
+        for library in libraries {
             let copy = root.join(library.trim_start_matches('/'));
             fs::create_dir_all(copy.parent().unwrap_or(&root))?;
             fs::copy(&library, copy).with_context(|| format!("cannot copy {library}"))?;
@@ -91,6 +98,17 @@ impl Image<'_> {
 fn libraries(program: &Path) -> Vec<String> {
     let listed = run("ldd", &[&program.display().to_string()]).unwrap_or_default();
     listed.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect()
+}
+
+/// The image has no `ld.so.cache`, by which the host finds libraries in unusual directories.
+fn add_library_path(settings: &mut Value, libraries: &[String]) {
+    let directories = libraries.iter().filter_map(|library| Some(library.rsplit_once('/')?.0));
+    let path = Vec::from_iter(directories).join(":");
+    if !path.is_empty() {
+        let mut variables = settings["Env"].as_array().cloned().unwrap_or_default();
+        variables.push(format!("LD_LIBRARY_PATH={path}").into());
+        settings["Env"] = variables.into();
+    }
 }
 
 fn tar(archive: &Path, directory: &Path, files: &[&str]) -> anyhow::Result<()> {
