@@ -61,8 +61,10 @@ fn google(bucket: &str, options: &StorageOptions) -> Built {
         || has(GoogleKey::BearerToken);
     let variables = "GOOGLE_SERVICE_ACCOUNT_KEY or GOOGLE_APPLICATION_CREDENTIALS";
     require_credentials(options, is_explicit, variables)?;
+    // Files are deleted one at a time, and a batch would need Google's JSON API as well.
+    let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
     // The parser's error may quote the key.
-    boxed(builder.with_bucket_name(bucket).with_retry(retries()).build())
+    boxed(builder.with_retry(retries()).build())
         .map_err(|_| format!("invalid storage settings; check the JSON key in {variables}"))
 }
 
