@@ -11,6 +11,8 @@ use e2e::resp::{Client, frame};
 use e2e::{http, scenario, wait};
 use serde_json::json;
 
+use crate::transactions::has_records;
+
 /// Enough keys for every shard to own some.
 const KEYS: usize = 100;
 /// A leaving shard waits for its routers before it exits.
@@ -23,6 +25,14 @@ fn no_outcome_is_unknown_after_a_shard_left_during_a_pause() -> anyhow::Result<(
         let mut client = cluster.client().await?;
         append_all(&mut client).await?;
         expect_lengths(&mut client, 1).await?;
+        // Only a router can clean up after a transaction, and a shard does not leave before that.
+        let status = cluster.status().await?;
+        wait::until("the pipeline has left no record", EXIT_TIMEOUT, async || {
+            let kinds = ["intents", "decisions", "votes", "markers"];
+            ensure!(!has_records(&status, &kinds).await?, "some shard has one");
+            Ok(())
+        })
+        .await?;
 
         let router = cluster.process_of(&Party::Router)?;
         freeze(router)?;

@@ -55,7 +55,7 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
             (format!("MSET {one} 1 {other} 2"), 1, 2),
             (format!("INCR {one};GET {other};INCR {other}"), 1, 2),
             (format!("MULTI;DECR {one};INCR {other};EXEC"), 1, 2),
-            (format!("EVAL {TRANSFER} 2 {one} {other}"), 3, 2),
+            (format!("EVAL {TRANSFER} 2 {one} {other}"), 2, 2),
         ] {
             require_cost(&cluster, &request, round_trips, commits).await?;
         }

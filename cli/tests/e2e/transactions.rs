@@ -88,7 +88,7 @@ fn the_keys_of_a_killed_router_become_free() -> anyhow::Result<()> {
         let status = cluster.status().await?;
         let catch = wait::until("the router is stopped in a commit", SETTLE_TIMEOUT, async || {
             freeze(process)?;
-            if !has_intents(&status).await? {
+            if !has_records(&status, &["intents", "votes"]).await? {
                 send(process, Signal::CONT)?;
                 anyhow::bail!("no shard has a vote or an intent");
             }
@@ -152,11 +152,12 @@ async fn wait_for_every_client(bank: &Bank) -> anyhow::Result<()> {
     .await
 }
 
-async fn has_intents(status: &Status) -> anyhow::Result<bool> {
+/// Whether some shard has transaction records of one of these kinds.
+pub(crate) async fn has_records(status: &Status, kinds: &[&str]) -> anyhow::Result<bool> {
     for address in status.shards.iter().filter_map(|shard| shard.address.as_ref()) {
         let info = Client::connect(address).await?.words("INFO stats").await?;
-        for field in ["transaction_intents:", "transaction_votes:"] {
-            let count = info.lines().find_map(|line| line.strip_prefix(field));
+        for field in kinds.iter().map(|kind| format!("transaction_{kind}:")) {
+            let count = info.lines().find_map(|line| line.strip_prefix(&field));
             if count.with_context(|| info.clone())? != "0" {
                 return Ok(true);
             }

@@ -39,6 +39,7 @@ impl Executor {
             ("transaction_tickets", usage.tickets.to_string()),
             ("transaction_intents", usage.intents.to_string()),
             ("transaction_votes", usage.votes.to_string()),
+            ("transaction_markers", usage.markers.to_string()),
             ("transaction_decisions", usage.decisions.to_string()),
             ("transaction_damaged_records", usage.damaged_records.to_string()),
         ];
