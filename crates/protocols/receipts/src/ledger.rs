@@ -177,14 +177,18 @@ impl Ledger {
         self.needs_commit = true;
     }
 
-    /// Drops the pending receipts, and records no more for their sessions.
+    /// Drops the pending receipts, and records no more for their sessions if those are open.
     pub fn suspend(&mut self) {
         if self.writers.contains(&JOURNAL) {
             self.close_journal();
         }
         for id in mem::take(&mut self.writers) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
-            session.complete_from = SUSPENDED;
+            // Nothing would resume a closed session, such as that of forwarded requests.
+            session.complete_from = match session.state {
+                State::Open(_) => SUSPENDED,
+                _ => session.complete_from.max(session.pending_end),
+            };
             session.pending = BytesMut::new();
             session.pending_end = 0;
             self.has_changed_sessions = true;

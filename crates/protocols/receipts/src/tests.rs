@@ -323,3 +323,15 @@ fn a_session_that_is_forgotten_early_leaves_all_forwarded_requests_in_doubt() {
     assert_eq!(fate(&mut shard), (0, Fate::Unknown));
     assert!(!shard.ledger.admits_forwarded(SessionId(100)));
 }
+
+#[test]
+fn a_full_disk_leaves_only_the_forwarded_requests_so_far_in_doubt() {
+    const ORIGIN: Settle = Settle { session: SessionId(1 << 40), from: 0 };
+    let mut shard = Shard::new();
+    shard.ledger.record_forwarded(ORIGIN.session, 3, 0, b"dropped");
+    shard.ledger.suspend();
+    shard.ledger.record_forwarded(ORIGIN.session, 12, 0, b"reply");
+    let settlement = Settlement::decode(&shard.ledger.settle_forwarded(ORIGIN)).unwrap();
+    assert_eq!(settlement.last_of(0..10), (0, Fate::Unknown));
+    assert_eq!(settlement.last_of(10..20), (12, Fate::Answered("reply".into())));
+}

@@ -16,6 +16,8 @@ pub(super) fn in_doubt(
     n_run: usize,
     home: &str,
 ) -> Completions {
+    // A forwarded read that was repeated here could store a second receipt under the same number.
+    service.withdraw_all(entries);
     let mut completions = Completions::new();
     let mut writer = None;
     for (index, entry) in entries.iter().enumerate().rev() {
