@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use commands::{CommandError, Session};
 use planted::Bug;
+use resp::commands::CommandSpec;
 use ring::{Point, RangeSet, RingRange};
+use runner::{may_be_rival, role_of};
 use shell::clock::since_boot;
 use shell::memory::{MemoryBudget, Reservation};
 use store::{BatchNo, RecordKey, TransactionRecordKind, VoteLog};
@@ -98,6 +100,22 @@ impl Locks {
             .map(RecordKey::point)
             .find(is_taken)
             .map_or(Ok(()), |it| Err(NotRun::Locked(it)))
+    }
+
+    /// The same for the commands of a MULTI, each with its keys.
+    pub(super) fn check_waiters_of_all<'a>(
+        &self,
+        mut calls: impl Iterator<Item = (&'a CommandSpec, &'a [RecordKey])> + Clone,
+    ) -> Result<(), NotRun> {
+        if self.woken.is_empty() {
+            return Ok(());
+        }
+        let has_rival = calls.clone().any(|(spec, keys)| {
+            may_be_rival(spec) && keys.iter().any(|it| self.woken.precedence(it.point()).is_some())
+        });
+        calls.try_for_each(|(spec, keys)| {
+            self.check_waiters(keys, role_of(spec).within(|| has_rival))
+        })
     }
 
     /// Whether a [locked](Self::is_locked) record may still be read.

@@ -254,9 +254,10 @@ impl Executor {
         }
         let writer = &mut self.data.writer;
         let wakeups = waiters.take_wakeups(|key, awaited| n_available(writer, key, awaited));
+        let has_turns = self.range_table.version.allows(ring::Feature::WaitersFirst);
         for (waiter, point) in wakeups {
             self.data.broker.send(waiter.feed, writer.last_batch(), &Event::Wake(waiter.number));
-            if self.data.broker.is_started(waiter.feed) {
+            if has_turns && self.data.broker.is_started(waiter.feed) {
                 self.locks.woken.add(waiter, point, since_boot());
             }
         }

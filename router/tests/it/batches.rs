@@ -369,3 +369,18 @@ fn a_key_that_a_writing_script_only_reads_stays_open_to_readers() {
     other.expect(["OK"]);
     world.until_metrics("transaction_retries_total 0");
 }
+
+#[test]
+fn a_listing_that_waits_for_one_shard_stops_locking_the_others() {
+    let world = start(|_| {});
+    let (_router, mut holder) = client_of_another_router(&world);
+    let write = format!("EVAL redis.call('SET',KEYS[1],1) 2 {} {}", key(0), key(1));
+    let paused = pause(&mut holder, &write, &world.shards[0], "COMMIT");
+    let mut lister = submit(&world, "DBSIZE");
+    until("its later attempts have left the free shard alone", || {
+        count(&world.shards[0], "RELEASE") >= count(&world.shards[2], "RELEASE") + 2
+    });
+    drop(paused);
+    holder.expect(["nil"]);
+    lister.expect(["1"]);
+}

@@ -142,6 +142,11 @@ pub fn role_of(spec: &CommandSpec) -> Role {
     }
 }
 
+/// Whether a command, or a call of its script, may have the role [`Role::Rival`].
+pub fn may_be_rival(spec: &CommandSpec) -> bool {
+    spec.is_script() || role_of(spec) == Role::Rival
+}
+
 /// Whether the effect or the reply of a command may depend on the time, other than through the
 /// expiry of its keys.
 pub fn uses_time(Call { command, spec, .. }: Call<'_>) -> bool {

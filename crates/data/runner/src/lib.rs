@@ -20,7 +20,7 @@ mod time_limit;
 
 pub use attempt::{Found, attempt};
 pub use backend::Backend;
-pub use call::{Call, collect_keys, role_of, suits_part, uses_time};
+pub use call::{Call, collect_keys, may_be_rival, role_of, suits_part, uses_time};
 pub use exec::{exec_abort_reply, run_queued};
 pub use libraries::LibrarySource;
 pub use limits::{DISK_FULL, Limits, too_many_writes};

@@ -90,8 +90,18 @@ pub enum Role {
     Waiter,
     /// It only adds elements.
     Push,
+    /// It is a push whose request may also contain a rival, and so must run when rivals may.
+    MixedPush,
     /// It may see or remove what they should get.
     Rival,
+}
+
+impl Role {
+    /// The role of the same command in a request that `may_have_rival` commands.
+    #[must_use]
+    pub fn within(self, may_have_rival: impl FnOnce() -> bool) -> Self {
+        if self == Self::Push && may_have_rival() { Self::MixedPush } else { self }
+    }
 }
 
 impl Precedence {
@@ -438,6 +448,8 @@ pub enum Response {
     Undecided,
     /// The answer to a step of a unit.
     Unit(crate::unit_answers::Answer),
+    /// The shard has no snapshot to spare, and has ended the lock.
+    NoSnapshot,
     /// The step has had no effect, because the origin of a forwarded request has given up on it.
     Fenced,
     /// The encoded settlement of a session of forwarded requests, or `None` while an undecided vote

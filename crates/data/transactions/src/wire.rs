@@ -119,6 +119,7 @@ enum_codec!(Response {
     10 => Awaited { keys, is_tracked, grant },
     11 => Fenced,
     12 => Settled(settlement),
+    13 => NoSnapshot,
 });
 enum_codec!(Fetched {
     0 => Unread,

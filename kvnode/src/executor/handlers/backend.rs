@@ -121,7 +121,7 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
             self.reach.check_undeclared(self.guards.hash, first_key, key)?;
             self.guards.check(key, call.spec.kind == Kind::Write)?;
         }
-        self.guards.locks.check_waiters(call.keys, role_of(call.spec))?;
+        self.guards.locks.check_waiters(call.keys, role_of(call.spec).within(|| true))?;
         // The request's own database was checked before it started.
         if self.has_switched && call.growth(false) == Growth::Data {
             check_room(self.transaction.shard_data(), Some(self.guards.hash.database))?;

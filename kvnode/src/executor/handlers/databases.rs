@@ -27,8 +27,6 @@ const MAX_SNAPSHOTS: usize = 2;
 /// A snapshot is dropped if its router has not used it for this long.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 
-const BUSY: &str = "TRYAGAIN the shard has no snapshot to spare for another KEYS or DBSIZE; try \
-    again, or use SCAN";
 const NEEDS_VERSION: &str = "TRYAGAIN the shard does not know the cluster's version yet";
 
 /// The snapshots of the attempts that are listing keys.
@@ -107,10 +105,10 @@ impl Executor {
             return Ok(Response::Revoked);
         }
         if self.snapshots.0.len() >= MAX_SNAPSHOTS {
-            return Err(BUSY.into());
+            return Ok(Response::NoSnapshot);
         }
         let snapshot = match self.store().snapshot() {
-            Err(StoreError::TooManySnapshots) => return Err(BUSY.into()),
+            Err(StoreError::TooManySnapshots) => return Ok(Response::NoSnapshot),
             snapshot => Arc::new(snapshot?),
         };
         // A clock that is ahead must not make keys expire early on this shard.

@@ -80,12 +80,12 @@ impl Executor {
                     guards.check(key, is_write && !spec.is_script())?;
                 }
             }
-            self.locks.check_waiters(&keys, runner::role_of(spec))?;
             let needed = spec.growth(command);
             self.data.check_quota(&keys, needed)?;
             growth = growth.max(needed);
             queued.push((command, spec, keys));
         }
+        self.locks.check_waiters_of_all(queued.iter().map(|(_, spec, keys)| (*spec, &keys[..])))?;
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));
         if growth == Growth::Data || queued.iter().any(|(_, spec, _)| spec.is_script()) {
             check_room(&mut self.data, Some(invocation.context.database))?;

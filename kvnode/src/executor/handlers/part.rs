@@ -293,7 +293,7 @@ impl Executor {
     /// The answer to a part or a ballot that has voted.
     pub(super) fn voted(&self, id: TransactionId, now_ms: u64, results: Vec<Executed>) -> Answer {
         let has_listeners = self.locks.participant.vote_of(id).is_some_and(|vote| {
-            !vote.messages.is_empty() && self.data.broker.has_subscribers()
+            !vote.messages.is_empty() && self.data.broker.may_have_subscribers()
                 || vote.writes.iter().any(|(key, _)| self.data.trackers.is_tracked(key))
         });
         Answer::Voted { now_ms, results, has_listeners }

@@ -324,6 +324,11 @@ impl Broker {
         !self.index.is_empty()
     }
 
+    /// Also counts the feeds that may yet resume.
+    pub(crate) fn may_have_subscribers(&self) -> bool {
+        self.has_subscribers() || self.deliveries.absent().next().is_some()
+    }
+
     /// Whether this feed has a subscriber.
     pub(super) fn has_subscribers_on(&self, id: u64) -> bool {
         self.index.all().any(|(_, feeds)| feeds.contains_key(&id))

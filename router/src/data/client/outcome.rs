@@ -159,7 +159,10 @@ impl ClientState {
                     history.borrow_mut().record_escape(script);
                 }
             }
-            (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {
+            // After an error, the shard may still know the waiter, so that must be canceled.
+            (Work::Blocking(blocking), Some(reply))
+                if blocking.path == Path::Shard && !reply.start().starts_with(b"-") =>
+            {
                 if let Some(waiter) = &mut self.waiter {
                     waiter.on_served();
                 }

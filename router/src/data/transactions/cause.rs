@@ -17,6 +17,8 @@ pub(super) enum Cause {
     Conflicts,
     /// A shard takes no votes for now.
     Declined,
+    /// Other listings use all snapshots of a shard.
+    Listings,
     /// The router has no memory for the copies.
     Memory,
     /// Other transactions occupy the threads for long work.
@@ -44,6 +46,7 @@ impl Cause {
             Self::Declined => {
                 ("a shard is busy with a backup, a handoff or eviction".to_owned(), CHECK_STATUS)
             }
+            Self::Listings => ("a shard is busy with other KEYS or DBSIZE".to_owned(), "use SCAN"),
             Self::Memory => {
                 ("the router has no memory for the transaction".to_owned(), MORE_MEMORY)
             }

@@ -1,5 +1,6 @@
 //! Shell. A request in the transaction service, and the locks with which its next attempt starts.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use super::scheduler::{Entry, MAX_UNIT_REPLY_BYTES, PATIENCE, Sharing};
 use super::{Track, Transactions};
 use crate::commands::spanning::DatabaseRequest;
 use crate::data::upstream::Destination;
+use crate::routing::table::ShardIndex;
 
 /// After this many conflicts, a request takes only exclusive locks, which expiry cannot revoke.
 const MAX_SHARED_CONFLICTS: u32 = 6;
@@ -60,6 +62,10 @@ pub(super) struct Job {
     pub(super) may_be_forwarded: bool,
     /// Set if it locks whole databases instead of keys.
     pub(super) on_databases: Option<DatabaseRequest>,
+    /// The shard that was last too slow to grant it a lock on databases.
+    pub(super) late_shard: Cell<Option<ShardIndex>>,
+    /// How often it has found no snapshot free for its listing.
+    pub(super) n_missed_snapshots: u32,
     /// False once the shards have not voted for it, so that a home decides.
     pub(super) may_vote: bool,
     /// Whether it has had to let blocked clients go first.
@@ -89,6 +95,8 @@ impl Job {
             is_idle: false,
             may_be_forwarded: false,
             on_databases: None,
+            late_shard: Cell::new(None),
+            n_missed_snapshots: 0,
             may_vote: true,
             is_delayed: false,
             stands_back: false,
@@ -163,6 +171,7 @@ impl Transactions {
             exclusive: Vec::new(),
             shared: Vec::new(),
             shards,
+            database: job.request.context().database,
             n_bytes: job.request.n_bytes() - job.request.script_bytes(),
             reply_bytes,
             mode: if is_alone { LockMode::Shared } else { LockMode::Soft },

@@ -15,6 +15,8 @@ use crate::commands::spanning::DatabaseRequest;
 
 /// A request's patience doubles up to this, which keeps its deadlines from overflowing.
 const MAX_PATIENCE: Duration = Duration::from_secs(3_600);
+/// The same for a request that holds whole databases while it waits.
+const MAX_DATABASE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Prepares the requests for their next attempt, and fails those that get none.
 pub(super) fn after_abort(
@@ -88,9 +90,12 @@ fn adapt<'a>(
     };
     match cause {
         Cause::Conflicts => service.escalate(entry),
+        Cause::Listings => entry.job.n_missed_snapshots += 1,
         // Otherwise a request on slow shards would never finish.
         Cause::Locked | Cause::Silent(_) => {
-            entry.job.patience = MAX_PATIENCE.min(entry.job.patience * 2);
+            let pauses_others = entry.job.on_databases.is_some();
+            let max = if pauses_others { MAX_DATABASE_PATIENCE } else { MAX_PATIENCE };
+            entry.job.patience = max.min(entry.job.patience * 2);
             entry.sharing = entry.sharing.min(Sharing::Related);
         }
         _ => {}

@@ -45,6 +45,8 @@ pub(super) struct Entry<T> {
     pub(super) shared: Vec<Point>,
     /// One bit for each shard that owns a declared key.
     pub(super) shards: u128,
+    /// The database in which it starts.
+    pub(super) database: u8,
     pub(super) n_bytes: usize,
     /// The expected size of its reply, unless that is short.
     pub(super) reply_bytes: usize,

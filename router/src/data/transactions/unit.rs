@@ -28,8 +28,8 @@ use super::scheduler::{Batch, Entry, HolderId, PATIENCE};
 use super::{Completion, Transactions};
 use crate::commands::script_history::Fingerprint;
 pub(super) use division::Division;
+use ending::Awaited;
 pub(super) use ending::Forgotten;
-use ending::Order;
 pub(super) use forecast::Forecast;
 pub(super) use voting::{Unit, roster};
 
@@ -130,13 +130,12 @@ pub(super) async fn run(
     let mut unit = Unit::new(service, id, roster, now);
     let verdict = unit.decide(&mut answers, PATIENCE + patience).await;
     let (roster, has_refused) = (unit.roster.clone(), unit.has_refused.clone());
-    let (sender, is_published) = oneshot::channel();
-    let (order, published) = unit.finishing_order(division.publisher, sender);
+    let (awaited, is_published) = unit.awaited_steps(division.publisher).unzip();
     // FINISH goes first, so that it arrives before the next request for its keys.
     let finishing = async {
-        let _published = published;
+        let awaited = awaited;
         if let (Verdict::Decided(outcome), 2..) = (verdict, roster.members.len()) {
-            service.finish_own(id, &roster, &has_refused, (outcome, is_atomic), order).await;
+            service.finish_own(id, &roster, &has_refused, (outcome, is_atomic), awaited).await;
         }
     };
     let completing = async {
@@ -146,7 +145,7 @@ pub(super) async fn run(
             Verdict::Decided(Outcome::Committed) => {
                 // Recovery may have committed the unit, and the receipts then have its replies.
                 unit.record_all(&mut answers).await;
-                if unit.has_listeners.contains(&true) || division.publisher.is_some() {
+                if let Some(is_published) = is_published {
                     await_messages(service, holder, is_published).await;
                 }
                 unit.after_commit(&entries, &division, priority)
@@ -191,20 +190,17 @@ async fn await_messages(service: &Transactions, holder: HolderId, sent: oneshot:
 }
 
 impl Unit<'_> {
-    /// The replies wait until `sender` is dropped. It is returned if they wait for every FINISH.
-    fn finishing_order(
-        &self,
-        publisher: Option<usize>,
-        sender: oneshot::Sender<()>,
-    ) -> (Order, Option<oneshot::Sender<()>>) {
+    /// The steps that send messages or invalidations, if any, and the signal of their end.
+    fn awaited_steps(&self, publisher: Option<usize>) -> Option<(Awaited, oneshot::Receiver<()>)> {
         let is_committed = self.verdict() == Verdict::Decided(Outcome::Committed);
-        match publisher.filter(|_| is_committed) {
-            Some(member) if self.has_listeners[member] => (Order::First(member), Some(sender)),
-            Some(member) if !self.has_listeners.contains(&true) => {
-                (Order::Watched(member, sender), None)
-            }
-            _ => (Order::Any, Some(sender)),
+        if !is_committed || publisher.is_none() && !self.has_listeners.contains(&true) {
+            return None;
         }
+        let listeners = self.has_listeners.iter().enumerate();
+        let members = listeners.map(|(index, it)| *it || publisher == Some(index)).collect();
+        let first = publisher.filter(|member| self.has_listeners[*member]);
+        let (sender, receiver) = oneshot::channel();
+        Some((Awaited { members, first, sender }, receiver))
     }
 
     fn after_commit(

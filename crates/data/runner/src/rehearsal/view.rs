@@ -28,7 +28,7 @@ use super::misses::{Misses, QueryId, query_of};
 use super::staging::Staging;
 use crate::attempt::{Found, attempt};
 use crate::backend::Backend;
-use crate::call::{Call, INVALID, role_of};
+use crate::call::{Call, INVALID, may_be_rival, role_of};
 use crate::exec::{run_one, run_queued};
 use crate::libraries::LibrarySource;
 use crate::limits::{Limits, too_many_writes};
@@ -258,9 +258,16 @@ impl<'a> View<'a> {
             }
             precedence => Some(precedence),
         };
+        let is_awaited = |key: &RecordKey| self.copies.awaited.contains_key(&key.point());
+        let has_rival = || {
+            let mut rivals = self.request.calls().filter(|call| may_be_rival(call.spec));
+            rivals.any(|call| call.spec.is_script() || call.keys.iter().any(is_awaited))
+        };
+        let role = role_of(spec);
+        let must_wait = |it: Precedence| !it.admits(role) && !it.admits(role.within(has_rival));
         !self.copies.awaited.is_empty()
             && !self.request.is_woken()
-            && keys.iter().filter_map(precedence).any(|it| !it.admits(role_of(spec)))
+            && keys.iter().filter_map(precedence).any(must_wait)
     }
 
     /// Whether a command would reveal or compare a version that no shard has assigned yet.

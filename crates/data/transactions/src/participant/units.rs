@@ -86,7 +86,10 @@ impl<W: Copy + Ord> Participant<W> {
         let until = waiting.map_or(now + part.patience.min(VOTING_PERIOD), |it| it.until);
         let is_foreign =
             |it: &Nomination| part.candidate.is_none_or(|own| own.worker != it.nominee.worker);
+        // The holder of a database may be waiting for this unit's vote on another shard, and would
+        // keep all of that database's writers waiting too.
         if until <= now
+            || part.roster.members.len() > 1 && self.locks.excludes(access)
             || !self.locks.has_room(locks.len(), self.limits.lock_bytes)
             || part.yields && self.nominations_of(locks, now).iter().any(is_foreign)
         {

@@ -101,6 +101,13 @@ fn a_lock_on_a_database_waits_for_its_votes_and_intents() {
 }
 
 #[test]
+fn a_part_does_not_wait_for_a_lock_on_its_database() {
+    let mut shard = voter();
+    shard.grant(1, database_lock(0, false));
+    assert_eq!(shard.try_part(2, part(&["SET a 1"])), Err(Decline::Conflict));
+}
+
+#[test]
 fn a_lock_on_a_database_ends_when_any_range_freezes() {
     let mut shard = shard();
     let ticket = shard.grant(1, database_lock(0, false)).ticket;
@@ -140,7 +147,7 @@ fn a_snapshot_keeps_its_keys_while_writers_go_on() {
     shard.snapshot(1);
     assert_eq!([shard.call("DEL old"), shard.call("SETNX new 1")], ["1", "1"]);
     shard.snapshot(2);
-    assert!(show(&reply_of(shard.snapshot(3)).0).contains("no snapshot to spare"));
+    assert_eq!(reply_of(shard.snapshot(3)).0, Reply::Bulk(Response::NoSnapshot.encode()));
     assert_eq!(shard.keys_in_snapshot(1), Some(vec![key("old")]));
     assert_eq!(shard.keys_in_snapshot(2), Some(vec![key("new")]));
     let (slots, origins) = (Vec::new(), Origins::default());

@@ -37,6 +37,22 @@ fn only_pushes_pass_a_woken_client() {
 }
 
 #[test]
+fn a_script_that_pushes_and_trims_runs_while_plain_pushes_yield() {
+    const SCRIPT: &str =
+        "EVAL redis.call('rpush','queue','c');return(redis.call('llen','queue')) 1 queue";
+    let mut shard = shard();
+    let _feed = shard.block_six("BLPOP queue 0");
+    shard.call("RPUSH queue a");
+    assert!(shard.meets_lock(SCRIPT));
+    let (woken, now) = (&mut shard.executor.locks.woken, shell::clock::since_boot());
+    woken.note_delayed(key("queue").point(), now);
+    woken.poll(now + Duration::from_millis(100));
+    woken.remove_feed(1, now + Duration::from_secs(3_600));
+    assert!(shard.meets_lock("RPUSH queue b"));
+    assert_eq!(shard.call(SCRIPT), "2");
+}
+
+#[test]
 fn the_woken_clients_of_a_router_that_has_gone_hold_nobody_up() {
     let mut shard = shard();
     let _feed = shard.block_six("BLPOP queue 0");

@@ -16,7 +16,7 @@ use transactions::units::{Ballot, Flush, Part, Step};
 use transactions::{CommitOutcome, DatabaseLock, Filter, Response, Ticket};
 
 use super::scan::{Scanner, Source};
-use super::{AbortReason, Attempt, Locks, internal_error, reserve};
+use super::{AbortReason, Attempt, Locks, Standing, internal_error, reserve};
 use crate::commands::spanning::DatabaseRequest;
 use crate::data::transactions::cause::Cause;
 use crate::data::transactions::commit::{Commit, Committer};
@@ -102,7 +102,19 @@ impl<'a> Attempt<'a, '_> {
             request.options.databases = Some((lock, ranges.iter().collect()));
             locks.insert(*shard, request);
         }
-        self.lock(locks, 0, None).await
+        // While it waits for a shard that is known to be slow, the others must not pause.
+        let late_shard = &self.jobs().next().ok_or_else(internal_error)?.late_shard;
+        let first = late_shard.get().and_then(|shard| locks.remove_entry(&shard));
+        let mut responses = Responses::default();
+        for locks in first.map(|it| Locks::from([it])).into_iter().chain([locks]) {
+            let granted = self.lock(locks, 0, None).await.inspect_err(|_| {
+                let mut shards = self.shards();
+                let late = shards.find(|(.., standing)| matches!(standing, Standing::Locking));
+                late_shard.set(late.map(|(shard, ..)| shard).or(late_shard.get()));
+            })?;
+            responses.exchanges.extend(granted.exchanges);
+        }
+        Ok(responses)
     }
 
     fn ticket(&self, shard: ShardIndex) -> Result<Ticket, AbortReason> {
@@ -191,7 +203,7 @@ impl<'a> Attempt<'a, '_> {
         let lock = DatabaseLock { databases, is_exclusive: false };
         let at_ms = time_of(&self.lock_everywhere(lock).await?);
         let scan = Scan { filter, start: Point::MIN, min_keys: usize::MAX };
-        if n_failures == 1 {
+        if self.jobs().any(|job| job.n_missed_snapshots == 1) {
             let mut scanner = Scanner::new(scan.clone());
             if self.scan_up_to(&mut scanner, Source::Locked, MAX_LOCKED_ROUNDS, memory).await? {
                 self.confirm().await?;
@@ -202,6 +214,7 @@ impl<'a> Attempt<'a, '_> {
             let step = Step::Snapshot { ticket, at_ms };
             match self.call(&peer.locks, step.encode(self.id)).await? {
                 Response::Done => Ok(()),
+                Response::NoSnapshot => Err(AbortReason::Retry(Cause::Listings)),
                 _ => Err(AbortReason::Retry(Cause::Conflicts)),
             }
         });

@@ -129,8 +129,8 @@ impl<T> Grouping<T> {
     pub(super) fn into_batches(self, tries_units: bool) -> Vec<Batch<T>> {
         let mut batches: Vec<Batch<T>> = Vec::new();
         let mut batch_of_node: Vec<usize> = Vec::with_capacity(self.nodes.len());
-        // The batch that accepts more groups, by its shards and its kind of lock.
-        let mut open: HashMap<(u128, LockMode), (usize, Summary)> = HashMap::new();
+        // The batch that accepts more groups, by its shards, its database and its kind of lock.
+        let mut open: HashMap<(u128, u8, LockMode), (usize, Summary)> = HashMap::new();
         for (entry, Node { parent, summary }) in self.entries.into_iter().zip(self.nodes) {
             let Summary { shards, mode, sharing, may_be_unit, .. } = summary;
             let is_unit = tries_units && may_be_unit && mode == LockMode::Exclusive;
@@ -138,7 +138,7 @@ impl<T> Grouping<T> {
             let index = if let Some(index) = batch_of_node.get(parent) {
                 *index
             } else if may_mix
-                && let Some((index, total)) = open.get_mut(&(shards, mode))
+                && let Some((index, total)) = open.get_mut(&(shards, entry.database, mode))
                 && let Some(both) = total.join(summary).filter(|it| it.n_keys <= MAX_MIXED_KEYS)
             {
                 *total = both;
@@ -146,7 +146,7 @@ impl<T> Grouping<T> {
                 *index
             } else {
                 if may_mix {
-                    open.insert((shards, mode), (batches.len(), summary));
+                    open.insert((shards, entry.database, mode), (batches.len(), summary));
                 }
                 batches.push(Batch { entries: Vec::new(), mode, is_mixed: false, is_unit });
                 batches.len() - 1

@@ -16,6 +16,7 @@ fn write(client: u64, keys: &[usize]) -> Entry<usize> {
         exclusive: keys.iter().copied().map(point).collect(),
         shared: Vec::new(),
         shards: keys.iter().fold(0, |shards, key| shards | 1 << (key % 10)),
+        database: 0,
         n_bytes: 1,
         reply_bytes: 0,
         mode: LockMode::Exclusive,
@@ -74,12 +75,13 @@ fn a_request_links_the_groups_of_its_keys() {
 }
 
 #[test]
-fn unrelated_requests_share_a_batch_only_with_the_same_shards_and_locks() {
+fn unrelated_requests_share_a_batch_only_with_the_same_shards_database_and_locks() {
     let mut fixture = Fixture::new();
     let apart = Entry { sharing: Sharing::Related, ..write(5, &[40, 41]) };
     let entries = [write(1, &[0, 1]), write(2, &[10, 2]), read(3, &[20, 21]), write(4, &[30, 31])];
-    let batches = fixture.submit(entries.into_iter().chain([apart]));
-    assert_eq!(batches, [&[1, 4][..], &[2], &[3], &[5]]);
+    let elsewhere = Entry { database: 1, ..write(6, &[50, 51]) };
+    let batches = fixture.submit(entries.into_iter().chain([apart, elsewhere]));
+    assert_eq!(batches, [&[1, 4][..], &[2], &[3], &[5], &[6]]);
     assert_eq!(fixture.running.iter().filter(|(_, batch)| batch.is_mixed).count(), 1);
 }
 

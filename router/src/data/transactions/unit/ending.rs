@@ -1,6 +1,7 @@
 //! Shell. Finishes and forgets a worker's own units, and recovers those of other routers.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -33,14 +34,14 @@ pub(in crate::data::transactions) enum Silence {
     Lost,
 }
 
-/// How the FINISH of the member with an index, which publishes, relates to the others.
-pub(super) enum Order {
-    Any,
-    /// All are sent at once. The sender is dropped when this one is done.
-    Watched(usize, oneshot::Sender<()>),
-    /// The others keep their keys locked until this one has delivered its messages. Otherwise a
-    /// client that has read such a key could publish a message that overtakes those.
-    First(usize),
+/// The steps FINISH that the replies of a unit wait for. Members are named by their indexes.
+pub(super) struct Awaited {
+    pub(super) members: Vec<bool>,
+    /// The other members keep their keys locked until this one has delivered its messages.
+    /// Otherwise a client that has read such a key could publish a message that overtakes those.
+    pub(super) first: Option<usize>,
+    /// It is dropped once the `members` are done.
+    pub(super) sender: oneshot::Sender<()>,
 }
 
 impl Transactions {
@@ -93,24 +94,25 @@ impl Transactions {
         roster: &Roster,
         has_refused: &[bool],
         (outcome, is_atomic): (Outcome, bool),
-        order: Order,
+        awaited: Option<Awaited>,
     ) {
         let is_committed = outcome == Outcome::Committed;
         let ending = (outcome, is_atomic && is_committed);
-        let (mut watched, first) = match order {
-            Order::Any => (None, None),
-            Order::Watched(index, sender) => (Some((index, sender)), None),
-            Order::First(index) => (None, Some(index)),
-        };
+        let first = awaited.as_ref().and_then(|it| it.first);
+        let senders = awaited.map_or_else(Vec::new, |Awaited { members, sender, .. }| {
+            let sender = Rc::new(sender);
+            members.iter().map(|is_awaited| is_awaited.then(|| Rc::clone(&sender))).collect()
+        });
+        let mut senders = senders.into_iter();
         if let Some(member) = first.and_then(|index| roster.members.get(index))
             && !self.finish_part(id, roster, member, ending).await
         {
             return;
         }
         let finish = |(index, (member, has_refused)): (usize, (_, &bool))| {
-            let (watched, has_refused) = (watched.take_if(|(it, _)| *it == index), *has_refused);
+            let (sender, has_refused) = (senders.next(), *has_refused);
             async move {
-                let _watched = watched;
+                let _sender = sender;
                 has_refused
                     || first == Some(index)
                     || self.finish_part(id, roster, member, ending).await
@@ -146,7 +148,7 @@ impl Transactions {
             (TransactionId(unit.id), Roster { ring_epoch: unit.ring_epoch, members });
         let Some(outcome) = self.query(id, &roster).await else { return false };
         let finish = |member| self.finish_part(id, &roster, member, (outcome, true));
-        // The shard that orders messages goes first, as in `Order::First`, unless it is silent.
+        // The shard that orders messages goes first, as in `Awaited`, unless it is silent.
         let publisher = self.routes().owner(Point::MIN).ok().and_then(|it| it.shard().incarnation);
         let first = roster.members.iter().find(|it| Some(Incarnation(it.incarnation)) == publisher);
         if let (Outcome::Committed, Some(first)) = (outcome, first) {

@@ -21,7 +21,6 @@ use crate::data::transactions::job::Job;
 use crate::data::transactions::link::{self, Fault, StepKind};
 use crate::data::transactions::routes::{Peer, Routes};
 use crate::data::transactions::scheduler::{Entry, PATIENCE};
-use crate::data::transactions::unit::ending::Order;
 use crate::routing::table::ShardIndex;
 use crate::routing::wait_reason::WaitReason;
 
@@ -219,7 +218,7 @@ impl<'a> Unit<'a> {
     pub(in crate::data::transactions) async fn finish(&self) {
         if let (Verdict::Decided(outcome), false) = (self.verdict(), self.is_alone) {
             let Self { service, id, roster, has_refused, .. } = self;
-            service.finish_own(*id, roster, has_refused, (outcome, true), Order::Any).await;
+            service.finish_own(*id, roster, has_refused, (outcome, true), None).await;
         }
     }
 
