@@ -11,8 +11,8 @@ use clap::{Args, Subcommand};
 use stages::processes::output_of;
 use stages::{Build, Options, Report, conda, packages, release, root};
 
-/// The oldest major and minor version of Node.js that runs the tests.
-const MIN_NODE_VERSION: [u32; 2] = [20, 10];
+/// The oldest major version of Node.js that runs the tests.
+const MIN_NODE_VERSION: u32 = 26;
 /// The environment variable that names a browser to use instead of `chromium`.
 const BROWSER_VARIABLE: &str = "RINGKV_CHROMIUM";
 /// A file of the font that the console uses if it is installed, and its Debian package.
@@ -109,7 +109,7 @@ impl Npm {
     fn new() -> Self {
         let version = output_of(Command::new("node").arg("--version")).unwrap_or_default();
         let is_usable = is_recent(&version) && packages::exists("npm");
-        let own_node = (!is_usable).then(|| conda::Environment::new("node", &["nodejs=24.16.0"]));
+        let own_node = (!is_usable).then(|| conda::Environment::new("node", &["nodejs=26.10.0"]));
         Self { package: root().join("testing/console"), own_node }
     }
 
@@ -160,8 +160,8 @@ impl Npm {
 
 /// Whether the output of `node --version` names at least [`MIN_NODE_VERSION`].
 fn is_recent(version: &str) -> bool {
-    let numbers = version.trim_start_matches('v').split('.');
-    numbers.map_while(|number| number.parse::<u32>().ok()).ge(MIN_NODE_VERSION)
+    let major = version.trim_start_matches('v').split('.').next().unwrap_or_default();
+    major.parse::<u32>().is_ok_and(|major| major >= MIN_NODE_VERSION)
 }
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn versions_of_node_are_compared_by_number() {
-        assert_eq!(["v20.10.0\n", "v24.1.0\n", "v100.0.0\n"].map(is_recent), [true; 3]);
-        assert_eq!(["v20.9.0\n", "v18.19.0\n", ""].map(is_recent), [false; 3]);
+        assert_eq!(["v26.0.0\n", "v27.1.0\n", "v100.0.0\n"].map(is_recent), [true; 3]);
+        assert_eq!(["v25.9.0\n", "v8.17.0\n", ""].map(is_recent), [false; 3]);
     }
 }
