@@ -4,6 +4,6 @@ set -eu
 cp "$1"/*.mjs "$1/package.json" "$1/package-lock.json" .
 ! cmp -s package-lock.json installed || exit 0
 micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$PWD/node" \
-    nodejs=24.16.0
+    nodejs=26.10.0
 PATH="$PWD/node/bin:$PATH" npm ci --loglevel error > /dev/null
 cp package-lock.json installed

@@ -8,8 +8,7 @@ import KeyvRedis from "@keyv/redis";
 import apicache from "apicache";
 import { BentoCache, bentostore } from "bentocache";
 import { redisDriver } from "bentocache/drivers/redis";
-import { caching } from "cache-manager";
-import { redisInsStore } from "cache-manager-ioredis-yet";
+import { createCache } from "cache-manager";
 import { RedisStore as SessionStore } from "connect-redis";
 import express from "express";
 import { rateLimit } from "express-rate-limit";
@@ -111,11 +110,12 @@ test("keyv", async () => {
 });
 
 test("cache-manager", async () => {
-  const cache = await caching(redisInsStore(ioredis, { ttl: 600_000 }));
+  const cache = createCache({ stores: [new Keyv({ store: new KeyvRedis(url) })], ttl: 600_000 });
   let made = 0;
   const make = async () => ({ made: ++made });
   assert.deepEqual(await cache.wrap("a", make), { made: 1 });
   assert.deepEqual(await cache.wrap("a", make), { made: 1 });
+  assert.equal(await ioredis.dbsize(), 1);
   await cache.del("a");
   assert.deepEqual(await cache.wrap("a", make), { made: 2 });
 });
