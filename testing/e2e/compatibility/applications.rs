@@ -133,7 +133,10 @@ fn sidekiq() -> anyhow::Result<()> {
 
 #[test]
 fn django_cacheops() -> anyhow::Result<()> {
-    run("RINGKV_DJANGO_CACHEOPS", &format!("{PYTEST} --ds cacheops_settings tests"))
+    // It expects an `AttributeError` where Python's pickle now raises a `PicklingError`.
+    let outdated = "tests/tests.py::IssueTests::test_385";
+    let command = format!("{PYTEST} --ds cacheops_settings --deselect {outdated} tests");
+    run("RINGKV_DJANGO_CACHEOPS", &command)
 }
 
 #[test]

@@ -3,6 +3,6 @@
 set -eu
 cp "$1"/*.py "$1/requirements.txt" .
 ! cmp -s requirements.txt installed || exit 0
-python3 -m venv --clear venv
+python3.15 -m venv --clear venv
 venv/bin/pip install --quiet --requirement requirements.txt
 cp requirements.txt installed

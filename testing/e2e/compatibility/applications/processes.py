@@ -7,9 +7,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TypeVar
-
-T = TypeVar("T")
 
 TIMEOUT_SECONDS = 60
 
@@ -26,7 +23,7 @@ def running(command: str) -> Iterator[subprocess.Popen[bytes]]:
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def eventually(condition: Callable[[], T | None]) -> T:
+def eventually[T](condition: Callable[[], T | None]) -> T:
     """Polls until `condition` returns a true value, and returns that value."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (value := condition()):

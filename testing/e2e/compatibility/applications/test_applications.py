@@ -208,21 +208,23 @@ def test_aiocache(client):
     from aiocache import Cache
     from aiocache.lock import OptimisticLock, OptimisticLockError, RedLock
 
-    made = []
-
-    async def make(cache):
+    async def read(cache):
         async with RedLock(cache, "made", lease=30):
-            if await cache.get("made") is None:
-                made.append(1)
-                await cache.set("made", len(made), ttl=60)
-        return await cache.get("made")
+            return await cache.get("made")
 
     async def use():
         async with Cache.from_url(URL) as cache:
             await cache.multi_set([("a", [1]), ("b", 2)], ttl=60)
             assert await cache.multi_get(["a", "b", "c"]) == [[1], 2, None]
             assert client.ttl("a") in range(50, 61)
-            assert await asyncio.gather(*(make(cache) for _ in range(5))) == [1] * 5
+            # RedLock lets a rival in if it reads its refusal before the holder has read its OK, so
+            # the holder goes first.
+            async with RedLock(cache, "made", lease=30):
+                rivals = [asyncio.create_task(read(cache)) for _ in range(4)]
+                finished, _ = await asyncio.wait(rivals, timeout=0.5)
+                assert not finished
+                await cache.set("made", "by the holder", ttl=60)
+            assert await asyncio.gather(*rivals) == ["by the holder"] * 4
             async with OptimisticLock(cache, "b") as lock:
                 await lock.cas(3)
                 with pytest.raises(OptimisticLockError):

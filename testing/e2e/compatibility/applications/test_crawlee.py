@@ -2,17 +2,16 @@
 
 import asyncio
 import os
-from typing import TypeVar
 
 from crawlee.storage_clients import RedisStorageClient
 from crawlee.storages import Dataset, KeyValueStore, RequestQueue
 
-Storage = TypeVar("Storage", Dataset, KeyValueStore, RequestQueue)
-
 URL = os.environ["RINGKV_URL"]
 
 
-async def open_storage(kind: type[Storage]) -> Storage:
+async def open_storage[Storage: (Dataset, KeyValueStore, RequestQueue)](
+    kind: type[Storage],
+) -> Storage:
     return await kind.open(name="shop", storage_client=RedisStorageClient(connection_string=URL))
 
 
