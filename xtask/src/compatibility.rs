@@ -1,7 +1,8 @@
 //! Shell. `cargo xtask compatibility` runs third-party Redis tests and applications against ringkv.
 //!
 //! A full run needs redis-server, Redis' Tcl suite, redis-py with its tests, and the applications.
-//! Node.js, Go and, if it is missing, Java come from micromamba, and Ruby and PHP from Debian.
+//! Node.js comes from micromamba, and Ruby and PHP from Debian. Python 3.15, Go 1.27, Java 25 and
+//! Maven 3.10 must be on `PATH`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,10 +19,9 @@ use crate::filters;
 const SHORT_COMMANDS: u64 = 10_000;
 const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
 /// Required programs and files, each with the Debian package that provides it.
-const PROGRAMS: [(&str, &str); 12] = [
+const PROGRAMS: [(&str, &str); 11] = [
     REDIS_SERVER,
     ("tclsh", "tcl"),
-    ("/usr/share/doc/python3-venv/copyright", "python3-venv"),
     ("php", "php-cli"),
     ("/usr/share/doc/php-illuminate-cache/copyright", "php-illuminate-cache"),
     ("/usr/share/doc/php-illuminate-redis/copyright", "php-illuminate-redis"),
