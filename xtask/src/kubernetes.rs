@@ -173,7 +173,7 @@ fn prepare_applications(options: Options) -> anyhow::Result<()> {
     ensure!(
         build.arg("--check").status()?.success(),
         "the sample applications are not built; pass --install to download redis-py, RQ, go-redis \
-         and Jedis, which needs either Python, Go and Maven, or micromamba"
+         and Jedis, which needs Python 3.15, Go 1.27, Java 25 and Maven 3.10"
     );
     Ok(())
 }

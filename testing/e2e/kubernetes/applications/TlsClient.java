@@ -1,16 +1,16 @@
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.FileInputStream;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
-import javax.net.ssl.SSLContext;
-import javax.net.ssl.SSLParameters;
-import javax.net.ssl.TrustManagerFactory;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
+import redis.clients.jedis.SslOptions;
 
 /** Prints the key `greeting` with Jedis over TLS. See ../scenarios/tls/clients.rs. */
 final class TlsClient {
-  private static SSLContext trusting(String caFile) throws Exception {
+  private static SslOptions trusting(String caFile) throws Exception {
     var store = KeyStore.getInstance(KeyStore.getDefaultType());
     store.load(null, null);
     try (var file = new FileInputStream(caFile)) {
@@ -18,22 +18,19 @@ final class TlsClient {
         store.setCertificateEntry("ca-" + store.size(), ca);
       }
     }
-    var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
-    trust.init(store);
-    var context = SSLContext.getInstance("TLS");
-    context.init(null, trust.getTrustManagers(), null);
-    return context;
+    // Jedis reads no PEM, only key stores. This one holds no secret, so its password is empty.
+    var bytes = new ByteArrayOutputStream();
+    var password = new char[0];
+    store.store(bytes, password);
+    return SslOptions.builder()
+        .truststore(() -> new ByteArrayInputStream(bytes.toByteArray()), password)
+        .build();
   }
 
   public static void main(String[] arguments) throws Exception {
-    // Without this, Java accepts a certificate for any name.
-    var parameters = new SSLParameters();
-    parameters.setEndpointIdentificationAlgorithm("HTTPS");
     var config =
         DefaultJedisClientConfig.builder()
-            .ssl(true)
-            .sslSocketFactory(trusting(arguments[1]).getSocketFactory())
-            .sslParameters(parameters)
+            .sslOptions(trusting(arguments[1]))
             .user(arguments[2])
             .password(arguments[3])
             .socketTimeoutMillis(15_000);

@@ -87,10 +87,8 @@ fn read_greeting(cluster: &Cluster, client: &str, ca: &Path) -> anyhow::Result<C
             (client, vec!["--tls", "--cacert", ca, "-p", port, "--user", READER, "GET", "greeting"])
         }
     };
-    // build.sh installs Go there if the machine has none.
-    let path = format!("{}:{}", built("tools/bin"), std::env::var("PATH")?);
     let mut command = Command::new(program);
-    command.args(arguments).current_dir(sources).env("PATH", path);
+    command.args(arguments).current_dir(sources);
     run(command.env("CGO_ENABLED", "0").env("REDISCLI_AUTH", PASSWORD), None)
 }
 
