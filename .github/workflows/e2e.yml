@@ -49,6 +49,7 @@ jobs:
           key: e2e-${{ github.event_name }}-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
       - name: Install redis-cli, redis-benchmark and promtool
         run: sudo apt-get update && sudo apt-get install --yes redis-tools promtool
+      - uses: ./.github/actions/languages
       - uses: azure/setup-helm@v4
         with:
           version: v4.3.1

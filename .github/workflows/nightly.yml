@@ -50,6 +50,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: ./.github/actions/languages
+        if: matrix.stages == 'compatibility'
       # Runs as root so that the tests can install their dependencies and mount disks.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --full --only ${{ matrix.stages }}
       - name: Make root's build output readable for the cache
