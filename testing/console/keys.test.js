@@ -52,7 +52,7 @@ test("keys and error messages that look like markup are shown as text", () =>
 test("transactions across shards are shown with their rate", () =>
   withPage(browser, cluster.url, async (page) => {
     const keys = Array.from({ length: 20 }, (_, index) => `missing:${index}`);
-    await cluster.whileSending(["MGET", ...keys], 100, () =>
+    await cluster.whileSending(["DEL", ...keys], 100, () =>
       shows(page.locator("#transactions"), /Requests\/s\s*[1-9].*Requests per batch\s*[1-9]/s),
     );
   }));
