@@ -7,7 +7,7 @@ use std::fs::File;
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary, free_address};
 use e2e::network::Party;
-use e2e::process::{Signal, replica_name, send};
+use e2e::process::{Signal, freeze, replica_name, send};
 use e2e::resp::{Client, frame};
 use e2e::status::Status;
 use e2e::{http, scenario, wait};
@@ -239,10 +239,15 @@ fn a_router_that_hangs_loses_its_subscribers_instead_of_stopping_publishers() ->
         let mut cluster = LocalCluster::start(replicated()).await?;
         let mut publisher = cluster.client().await?;
         for signal in [Signal::STOP, Signal::KILL] {
-            let router = Router::start(&cluster).await?;
+            let mut router = Router::start(&cluster).await?;
             let (mut subscriber, process) = (router.client().await?, router.process.id());
             subscriber.require("SUBSCRIBE news", "[subscribe news 1]").await?;
-            send(process.unwrap_or_default(), signal)?;
+            // Both wait for the signal's effect, so the router cannot acknowledge the message.
+            if signal == Signal::STOP {
+                freeze(process.unwrap_or_default())?;
+            } else {
+                router.process.kill().await?;
+            }
             ensure!(!publisher.words("PUBLISH news a").await?.starts_with('-'));
             publisher.require("PUBLISH news b", "0").await?;
             if signal == Signal::STOP {
