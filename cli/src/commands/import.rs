@@ -1,9 +1,10 @@
 //! Shell. `ringkv import`: copies an RDB file or a running Redis into the cluster.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bulk::{Cluster, Progress};
+use bulk::{Cluster, KeyPatterns, Progress};
 use clap::Args;
 use import::{Checked, Error, Finish, Options, SourceUrl, Summary};
 use net::ClientTls;
@@ -21,6 +22,8 @@ use crate::output::terminal::Terminal;
 use crate::output::transfer_progress::with_progress;
 
 const FINISH_TIMEOUT_SECONDS: u64 = 60;
+/// The total size of the patterns, which the marker stores.
+const MAX_PATTERN_BYTES: usize = 4_096;
 const LIMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Copy an RDB file, or a running Redis, Valkey or Redis Cluster, into empty databases
@@ -42,6 +45,10 @@ pub(crate) struct ImportArgs {
     follow: bool,
     #[command(flatten)]
     databases: DatabaseArgs,
+    /// Copy only keys that match this glob pattern; can be repeated. The databases may have other
+    /// keys, and stay open to clients
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["finish", "abandon"])]
+    only: Vec<OsString>,
     /// When resuming the import of a server, replace or delete every key that differs from it, even
     /// if a client wrote the key
     #[arg(long, conflicts_with_all = ["check", "finish"])]
@@ -106,6 +113,7 @@ Examples:
   ringkv import redis://old:6379 --follow    copy a server, and keep up with its changes
   ringkv import --finish                     cut over, once the writers have stopped
   ringkv import redis://jobs:6379 --db 0:2   copy only database 0, into database 2
+  ringkv import dump.rdb --only 'shop:*'     copy one application's keys
   ringkv import rediss://old:6380 --source-ca-file old-ca.crt
 
 An import stops at the first key that does not fit, unless --skip-unsupported is given. It gives
@@ -113,7 +121,8 @@ its databases the source's keyspace notifications, JSON commands and answer to C
 a database, do so beforehand.
 
 Until the import has finished, clients get LOADING in its databases. With --follow, they can read,
-but not write. If it is interrupted, run the same command again, or give up with --abandon.";
+but not write. With --only, nothing is closed. If an import is interrupted, run the same command
+again, or give up with --abandon.";
 
 enum Source<'a> {
     File(&'a Path),
@@ -261,6 +270,7 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
         skip_file: args.skip_unsupported.clone(),
         follow: args.follow,
         databases: args.databases.map()?,
+        only: patterns(&args.only)?,
         overwrite: args.overwrite,
         replace_libraries: args.databases.replace_libraries,
         allow_differences: args.allow_differences,
@@ -272,6 +282,15 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
         options.limits.part_bytes = options.limits.part_bytes.min(bytes as usize);
     }
     Ok(options)
+}
+
+fn patterns(only: &[OsString]) -> Result<KeyPatterns, Failure> {
+    if only.iter().map(|it| it.len()).sum::<usize>() > MAX_PATTERN_BYTES {
+        return Err(Failure::usage(format!(
+            "--only: the patterns have more than {MAX_PATTERN_BYTES} bytes; use fewer, with wildcards"
+        )));
+    }
+    Ok(KeyPatterns::new(only.iter().cloned().map(OsString::into_encoded_bytes)))
 }
 
 /// The nodes of a Redis Cluster usually announce IP addresses. Their certificate is either a shared
@@ -332,14 +351,15 @@ fn describe(args: &ImportArgs, summary: &Summary, elapsed: Duration) -> String {
     if summary.already_finished {
         return "the import had already finished; no key was written\n".to_owned();
     }
-    let (keys, time) = (plural(summary.keys, "key"), duration(elapsed));
+    let noun = if summary.has_patterns { "matching key" } else { "key" };
+    let (keys, time) = (plural(summary.keys, noun), duration(elapsed));
     let mut text = if args.follow || args.finish {
         format!("cut over with {keys} at the source; start the writers against ringkv\n")
     } else {
         format!("import finished in {time}; the source has {keys}\n")
     };
     if let Some(n_keys) = summary.cluster_keys {
-        text += &format!("the cluster has {} in the imported databases\n", plural(n_keys, "key"));
+        text += &format!("the cluster has {} in the imported databases\n", plural(n_keys, noun));
     }
     if summary.deleted > 0 {
         text += &format!("deleted {} that the source lacks\n", plural(summary.deleted, "key"));

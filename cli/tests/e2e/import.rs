@@ -5,6 +5,7 @@ mod collections;
 mod databases;
 mod field_ttls;
 mod files;
+mod patterns;
 mod redis_cluster;
 mod safety;
 mod servers;

@@ -20,7 +20,6 @@ use bulk::{
 };
 use bytes::Bytes;
 use rdb::{Item, Part, Reader};
-use resp::redis::Glob;
 use shell::rng::{OsRng, Rng as _};
 
 use self::adopt::Occupancy;
@@ -229,7 +228,7 @@ impl Run<'_> {
             consume(batch).await
         };
         let mut reader = Reader::from_bytes(rdb, chunk::LIMITS);
-        let patterns: Vec<Glob> = self.options.only.iter().map(|text| Glob::new(text)).collect();
+        let patterns = bulk::KeyPatterns::new(self.options.only.iter().cloned());
         let now_ms = self.cluster.now_ms().await?;
         let overwrites = self.options.overwrite;
         let (mut batch, mut batch_start) = (Vec::new(), 0);
@@ -252,9 +251,9 @@ impl Run<'_> {
                         if overwrites { OnConflict::Reset { end_ms } } else { OnConflict::Keep };
                     Some(Write::Part { part, nonce: self.nonce, on_conflict })
                 }
-                Some(Item::Script(source)) => patterns.is_empty().then_some(Write::Script(source)),
+                Some(Item::Script(source)) => patterns.is_all().then_some(Write::Script(source)),
                 Some(Item::Library(source)) => {
-                    if patterns.is_empty() || self.options.replace_libraries {
+                    if patterns.is_all() || self.options.replace_libraries {
                         self.libraries.borrow_mut().add(&source)?;
                         self.has_libraries.set(true);
                     }

@@ -25,7 +25,7 @@ pub(crate) enum Admission {
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) marker: Option<Marker>,
-    /// Whether the databases that this import selects have no keys.
+    /// Whether the cluster has none of the keys that this import selects.
     pub(crate) is_empty: bool,
     /// Whether there are keys in a database that the last import has written to.
     pub(crate) has_imported_keys: bool,

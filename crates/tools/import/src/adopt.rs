@@ -24,7 +24,13 @@ impl Adoption<'_> {
             Some(cluster) => {
                 let replaces = self.options.library_policy().replaces;
                 require_no_conflict(self.libraries, cluster, replaces).await?;
+                let mut shared = DatabaseSet::EMPTY;
+                if !self.options.only.is_all() {
+                    let selected = self.behavior.selected;
+                    shared = selected - cluster.empty_among(selected).await?;
+                }
                 Destination {
+                    shared,
                     values: cluster.settings().await?,
                     answering: cluster.answering_cluster(DatabaseSet::ALL).await?,
                     evictions: cluster.evictions(self.behavior.used).await,

@@ -46,6 +46,8 @@ pub(crate) struct Destination {
     pub(crate) evictions: BTreeMap<u32, Eviction>,
     /// Whether no database has keys, so that no application depends on the settings.
     pub(crate) is_empty: bool,
+    /// The selected databases that have keys, which `--only` allows.
+    pub(crate) shared: DatabaseSet,
 }
 
 /// What an import does about the differences.
@@ -63,6 +65,28 @@ impl Destination {
         values.insert(&DOCUMENTS, 1);
         values.insert(&STANDALONE, DatabaseSet::NONZERO.bits().into());
         Self { values, answering: DatabaseSet::from_iter([0]), is_empty: true, ..Self::default() }
+    }
+
+    /// The changes that give each database the value that `wanted` derives from its present one.
+    fn changes(
+        &self,
+        selected: DatabaseSet,
+        setting: &'static Setting,
+        wanted: impl Fn(i64) -> i64,
+    ) -> Vec<(Target, i64)> {
+        let scope = if self.is_empty { DatabaseSet::ALL } else { selected };
+        let mut groups: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
+        for database in scope.iter() {
+            groups.entry(wanted(self.value(setting, database))).or_default().push(database);
+        }
+        let changes = groups.into_iter().filter_map(|(value, group)| {
+            let is_all = group.len() == usize::from(DATABASES);
+            let differing: DatabaseSet =
+                group.into_iter().filter(|it| self.value(setting, *it) != value).collect();
+            let target = Target { setting, databases: (!is_all).then_some(differing) };
+            (!differing.is_empty()).then_some((target, value))
+        });
+        changes.collect()
     }
 
     fn value(&self, setting: &'static Setting, database: u8) -> i64 {
@@ -88,15 +112,19 @@ impl Behavior {
     /// With `keeps_settings`, the plan has a warning in place of each change and each conflict.
     pub(crate) fn plan(&self, cluster: &Destination, keeps_settings: bool) -> Result<Plan, Error> {
         let mut plan = Plan::default();
-        let conflicts =
-            [self.compare_eviction(cluster, &mut plan), self.compare_mode(cluster, &mut plan)];
+        let conflicts = [
+            self.compare_eviction(cluster, &mut plan),
+            self.compare_mode(cluster, &mut plan),
+            self.compare_shared(cluster),
+        ];
         for conflict in conflicts.into_iter().filter_map(Result::err) {
             if !keeps_settings {
                 return Err(Error::Settings(conflict));
             }
             plan.warnings.push(conflict.to_string());
         }
-        plan.changes.extend(self.changes(cluster, &DOCUMENTS, |_| self.has_json.into()));
+        let own = self.selected - cluster.shared;
+        plan.changes.extend(cluster.changes(own, &DOCUMENTS, |_| self.has_json.into()));
         self.compare_flags(cluster, &mut plan);
         plan.warnings.extend(self.remarks());
         if keeps_settings {
@@ -141,11 +169,25 @@ impl Behavior {
         if more.is_empty() { Ok(()) } else { Err(Conflict::Evicts { databases: more, option }) }
     }
 
+    /// A database in which other applications have keys keeps its behavior.
+    fn compare_shared(&self, cluster: &Destination) -> Result<(), Conflict> {
+        let shared = cluster.shared & self.used;
+        let json =
+            shared.iter().filter(|it| cluster.value(&DOCUMENTS, *it) != i64::from(self.has_json));
+        let mode = self.with_another_mode(cluster, shared);
+        let differences = [(json.collect(), DOCUMENTS.name), (mode, STANDALONE.name)];
+        let found = differences.into_iter().find(|(databases, _)| !databases.is_empty());
+        found.map_or(Ok(()), |(databases, setting)| Err(Conflict::Shared { databases, setting }))
+    }
+
+    fn with_another_mode(&self, cluster: &Destination, scope: DatabaseSet) -> DatabaseSet {
+        if self.is_cluster { scope - cluster.answering } else { scope & cluster.answering }
+    }
+
     /// Programs such as JuiceFS name their keys by the answer to CLUSTER.
     fn compare_mode(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
         let scope = if self.is_file { self.used } else { self.selected };
-        let databases =
-            if self.is_cluster { scope - cluster.answering } else { scope & cluster.answering };
+        let databases = self.with_another_mode(cluster, scope - cluster.shared);
         let list = DatabaseSet::from_bits(cluster.value(&STANDALONE, 0) as u16);
         if databases.is_empty() {
             Ok(())
@@ -166,7 +208,8 @@ impl Behavior {
                 Err(_) => drop(unknown.insert(*letter)),
             }
         }
-        plan.changes.extend(self.changes(cluster, &NOTIFICATIONS, |it| it | i64::from(known.0)));
+        let scope = self.selected - (cluster.shared - self.used);
+        plan.changes.extend(cluster.changes(scope, &NOTIFICATIONS, |it| it | i64::from(known.0)));
         plan.warnings.extend((!unknown.is_empty()).then(|| {
             format!(
                 "ringkv lacks the flags {} of the source's notify-keyspace-events; make sure that \
@@ -174,28 +217,6 @@ impl Behavior {
                 bulk::escape_key(&Vec::from_iter(unknown))
             )
         }));
-    }
-
-    /// The changes that give each database the value that `wanted` derives from its present one.
-    fn changes(
-        &self,
-        cluster: &Destination,
-        setting: &'static Setting,
-        wanted: impl Fn(i64) -> i64,
-    ) -> Vec<(Target, i64)> {
-        let scope = if cluster.is_empty { DatabaseSet::ALL } else { self.selected };
-        let mut groups: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
-        for database in scope.iter() {
-            groups.entry(wanted(cluster.value(setting, database))).or_default().push(database);
-        }
-        let changes = groups.into_iter().filter_map(|(value, group)| {
-            let is_all = group.len() == usize::from(DATABASES);
-            let differing: DatabaseSet =
-                group.into_iter().filter(|it| cluster.value(setting, *it) != value).collect();
-            let target = Target { setting, databases: (!is_all).then_some(differing) };
-            (!differing.is_empty()).then_some((target, value))
-        });
-        changes.collect()
     }
 
     /// What is unknown, and what no setting of the cluster can replace.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
-use bulk::DatabaseMap;
+use bulk::{DatabaseMap, KeyPatterns};
 use bytes::Bytes;
 
 use crate::keyspec::Effect;
@@ -26,6 +26,8 @@ pub(crate) type Rescans = BTreeSet<Option<u32>>;
 pub(crate) struct Changes {
     /// Changes to other databases are ignored.
     databases: DatabaseMap,
+    /// So are changes to other keys.
+    only: KeyPatterns,
     queue: VecDeque<DirtyKey>,
     queued: HashSet<DirtyKey>,
     bytes: usize,
@@ -35,8 +37,8 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    pub(crate) fn new(databases: DatabaseMap) -> Self {
-        Self { databases, ..Self::default() }
+    pub(crate) fn new(databases: DatabaseMap, only: KeyPatterns) -> Self {
+        Self { databases, only, ..Self::default() }
     }
 
     /// Records an effect of a stream, and updates the stream's `selected` database.
@@ -47,6 +49,9 @@ impl Changes {
         match effect {
             Effect::Deleted(_) if is_ignored(None) => {}
             Effect::Changed(database, _) | Effect::Database(database) if is_ignored(database) => {}
+            // A key on which a pattern fails is queued, so that its copy reports the error.
+            Effect::Deleted(key) | Effect::Changed(_, key)
+                if self.only.matches(&key) == Ok(false) => {}
             Effect::Select(database) => *selected = Some(database),
             Effect::Deleted(key) => self.push((*selected, key)),
             Effect::Changed(database, key) => {
@@ -104,7 +109,8 @@ impl Changes {
             self.queue.push_back(key);
         }
         if self.bytes > MAX_DIRTY_BYTES {
-            *self = Self { n_writes: self.n_writes, ..Self::new(self.databases.clone()) };
+            let empty = Self::new(self.databases.clone(), self.only.clone());
+            *self = Self { n_writes: self.n_writes, ..empty };
             self.rescan(None);
         }
     }
@@ -168,8 +174,18 @@ mod tests {
     }
 
     #[test]
+    fn writes_to_other_keys_neither_are_copied_nor_hold_up_the_cut_over() {
+        let mut changes = Changes::new(DatabaseMap::default(), KeyPatterns::new(["a*"]));
+        let changed = |key: &'static str| Effect::Changed(None, key.into());
+        record(&mut changes, [changed("b"), Effect::Deleted("b".into()), changed("a")]);
+        assert_eq!(changes.take_keys(9, |_| true), [(None, "a".into())]);
+        assert_eq!(changes.n_writes, 1);
+    }
+
+    #[test]
     fn changes_to_databases_that_are_not_selected_are_ignored() {
-        let mut changes = Changes::new(DatabaseMap::new(["1:0".parse().unwrap()]).unwrap());
+        let databases = DatabaseMap::new(["1:0".parse().unwrap()]).unwrap();
+        let mut changes = Changes::new(databases, KeyPatterns::default());
         let effects = [
             Effect::Select(0),
             Effect::Deleted("a".into()),

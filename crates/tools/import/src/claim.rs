@@ -16,6 +16,7 @@ use shell::rng::{OsRng, Rng};
 use tokio::time::{sleep, timeout};
 
 use crate::admission::{Admission, Kind, Target};
+use crate::compare;
 use crate::error::Error;
 use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
 use crate::options::Options;
@@ -37,6 +38,8 @@ pub(crate) struct Claim<'a> {
     /// The marker that [`Claim::start`] replaces.
     found: Option<Marker>,
     closure: Closure,
+    /// False if other applications may be using the databases.
+    may_close: bool,
     /// The databases that [`Claim::start`] closes, because the user has named them.
     closed_at_start: DatabaseSet,
     /// The databases that this import has closed.
@@ -57,7 +60,8 @@ impl<'a> Claim<'a> {
         progress: &'a Progress,
     ) -> Result<Option<Self>, Error> {
         progress.set_phase("checking the cluster", None);
-        let source = format!("{source} {}", options.databases).trim_end().to_owned();
+        let words = [source.to_owned(), options.databases.to_string(), options.only.to_string()];
+        let source = Vec::from_iter(words.into_iter().filter(|it| !it.is_empty())).join(" ");
         let (importer, mut observer) = (OsRng.next_u64(), Observer::default());
         loop {
             let stored = heartbeat::read(cluster).await?;
@@ -76,13 +80,24 @@ impl<'a> Claim<'a> {
             }
             let Heartbeat { databases, checkpoint, .. } = previous.cloned().unwrap_or_default();
             let imported = databases.iter().filter_map(|it| u8::try_from(*it).ok()).collect();
+            let targets = options.databases.targets();
+            let (is_empty, selected) = if options.only.is_all() {
+                (cluster.are_empty(targets).await?, None)
+            } else {
+                let found = Box::pin(compare::find_key(cluster, targets, &options.only)).await?;
+                (found.is_none(), found)
+            };
             let target = Target {
                 marker: cluster.marker().await?,
-                is_empty: cluster.are_empty(options.databases.targets()).await?,
+                is_empty,
                 has_imported_keys: !cluster.are_empty(imported).await?,
             };
             let own = Heartbeat { importer, is_following: options.follow, ..Heartbeat::default() };
-            let own = match target.admit(&source, kind)? {
+            let admission = target.admit(&source, kind).map_err(|error| match (error, selected) {
+                (Error::NotEmpty, Some((database, key))) => Error::PatternInUse { database, key },
+                (error, _) => error,
+            });
+            let own = match admission? {
                 Admission::AlreadyFinished => return Ok(reopen(cluster).await.map(|()| None)?),
                 Admission::Start => Heartbeat { is_starting: true, ..own },
                 Admission::Resume => Heartbeat { databases, checkpoint, ..own },
@@ -93,12 +108,11 @@ impl<'a> Claim<'a> {
                     cluster,
                     progress,
                     closure: Closure::new(purpose, &source),
+                    may_close: options.only.is_all(),
                     source,
                     found: target.marker,
                     closed_at_start: match kind {
-                        Kind::Server { .. } if !options.databases.is_all() => {
-                            options.databases.targets()
-                        }
+                        Kind::Server { .. } if !options.databases.is_all() => targets,
                         _ => DatabaseSet::EMPTY,
                     },
                     closed: Mutex::default(),
@@ -156,6 +170,9 @@ impl<'a> Claim<'a> {
         &self,
         databases: impl IntoIterator<Item = u32>,
     ) -> Result<(), Error> {
+        if !self.may_close {
+            return Ok(());
+        }
         let (databases, written) = (to_set(databases), to_set(self.databases()));
         let closed = Box::pin(self.cluster.close(databases, self.closure, written)).await?;
         *self.closed.lock() = closed;
@@ -293,7 +310,7 @@ pub(crate) async fn reopen(cluster: &Cluster) -> Result<(), bulk::Error> {
     cluster.reopen(cluster.closures().await?.matching(is_import)).await
 }
 
-fn to_set(databases: impl IntoIterator<Item = u32>) -> DatabaseSet {
+pub(crate) fn to_set(databases: impl IntoIterator<Item = u32>) -> DatabaseSet {
     databases.into_iter().filter_map(|it| u8::try_from(it).ok()).collect()
 }
 

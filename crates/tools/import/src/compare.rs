@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use bulk::Cluster;
+use bulk::{Cluster, KeyPatterns};
 use bytes::Bytes;
 use rdb::{Entry, Part, Value};
 use resp::{Command, Value as Reply};
+use ring::DatabaseSet;
 use tokio::time::timeout;
 
 use crate::difference::{Difference, Lifetime, classify, compare_values};
 use crate::elements::Stored;
 use crate::error::Error;
 use crate::read::{Fetched, Found, length_command};
-use crate::source::{BATCH_KEYS, Source};
+use crate::source::{Source, scan_command};
 use crate::wire;
 
 /// A longer DBSIZE would run into the timeout of its request.
@@ -28,21 +29,51 @@ pub(crate) enum Depth {
     Elements,
 }
 
-/// Returns one page of the cluster's keys, and the cursor of the next page if there is one.
+/// Returns the selected keys of one page of the cluster, and the cursor of the next page if there is one.
 pub(crate) async fn scan(
     cluster: &Cluster,
     database: u32,
-    cursor: &[u8],
+    cursor: Bytes,
+    only: &KeyPatterns,
 ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
-    let scan = Command::new(&[b"SCAN", cursor, b"COUNT", BATCH_KEYS.to_string().as_bytes()]);
+    let scan = Command::new(&scan_command(cursor, only));
     let replies = run(cluster, database, &[scan]).await?;
     if let Some([Reply::Bulk(Some(next)), keys]) = replies.first().and_then(Reply::as_slice)
         && let Some(keys) = keys.as_slice()
     {
         let keys = keys.iter().filter_map(Reply::as_bytes).cloned().collect();
-        return Ok((keys, (next != "0").then(|| next.clone())));
+        return Ok((only.filter(keys)?, (next != "0").then(|| next.clone())));
     }
     Err(invalid(&format!("SCAN returned {replies:?}")))
+}
+
+/// Finds a selected key in the cluster's databases.
+pub(crate) async fn find_key(
+    cluster: &Cluster,
+    databases: DatabaseSet,
+    only: &KeyPatterns,
+) -> Result<Option<(u32, Bytes)>, Error> {
+    for database in (databases - cluster.empty_among(databases).await?).iter().map(u32::from) {
+        let mut next = Some(Bytes::from("0"));
+        while let Some(cursor) = next {
+            let mut keys;
+            (keys, next) = scan(cluster, database, cursor, only).await?;
+            if let Some(key) = keys.pop() {
+                return Ok(Some((database, key)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if the cluster's databases have a key that the patterns select.
+pub(crate) async fn require_no_key(
+    cluster: &Cluster,
+    databases: DatabaseSet,
+    only: &KeyPatterns,
+) -> Result<(), Error> {
+    let found = find_key(cluster, databases, only).await?;
+    found.map_or(Ok(()), |(database, key)| Err(Error::PatternInUse { database, key }))
 }
 
 /// Counts the keys in one of the cluster's databases. INFO would only estimate them.
@@ -57,7 +88,7 @@ pub(crate) async fn count(cluster: &Cluster, database: u32) -> Result<u64, Error
     let mut next = Some(Bytes::from("0"));
     while let Some(cursor) = next {
         let keys;
-        (keys, next) = scan(cluster, database, &cursor).await?;
+        (keys, next) = scan(cluster, database, cursor, &KeyPatterns::default()).await?;
         n_keys += keys.len() as u64;
     }
     Ok(n_keys)

@@ -36,6 +36,7 @@ pub(crate) struct Settings {
     pub(crate) tls: Vec<ClientTls>,
     pub(crate) limits: rdb::Limits,
     pub(crate) databases: bulk::DatabaseMap,
+    pub(crate) only: bulk::KeyPatterns,
 }
 
 impl Settings {

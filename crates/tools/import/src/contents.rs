@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bulk::{Cluster, Digest, Progress, Snapshot};
+use bulk::{Cluster, Digest, KeyPatterns, Progress, Snapshot};
 use futures_util::TryStreamExt as _;
-use rdb::{Entry, Item, Part, Value};
+use rdb::{Entry, Item, Part};
+
+use crate::error::Error;
 
 /// How far the clock of a shard, which expires keys, may be ahead of the router's.
 const MAX_CLOCK_SKEW_MS: u64 = 30_000;
 /// How often a comparison starts over because its snapshot was lost.
 const MAX_RESTARTS: u32 = 3;
 const MAX_PAUSE: Duration = Duration::from_millis(shard_api::MAX_PAUSE_MS);
+/// With `--only`, other applications wait while a snapshot starts.
+const MAX_PAUSE_IN_USE: Duration = Duration::from_millis(shard_api::DEFAULT_PAUSE_MS);
 
 /// By the cluster's database numbers.
 type Digests = BTreeMap<u32, Digest>;
@@ -23,7 +27,6 @@ pub(crate) struct Contents {
     digests: Digests,
     /// The parts of the current collection. They count only if all of it turns out to fit.
     staged: Digest,
-    pub(crate) has_documents: bool,
 }
 
 /// What the cluster has in the databases of a file.
@@ -37,16 +40,10 @@ pub(crate) struct Comparison {
 impl Contents {
     /// `start_ms` is the cluster's time, in Unix milliseconds.
     pub(crate) fn new(start_ms: u64) -> Self {
-        Self {
-            start_ms,
-            digests: Digests::new(),
-            staged: Digest::new(start_ms),
-            has_documents: false,
-        }
+        Self { start_ms, digests: Digests::new(), staged: Digest::new(start_ms) }
     }
 
     pub(crate) fn add(&mut self, entry: &Entry) {
-        self.has_documents |= matches!(entry.value, Value::Json(_));
         self.digest(entry.database).add(entry);
     }
 
@@ -65,19 +62,23 @@ impl Contents {
         self.digests.keys().copied()
     }
 
-    /// Compares the keys, values and expiry times with a snapshot of the cluster.
+    /// Compares the keys, values and expiry times with the selected keys of a snapshot.
     pub(crate) async fn compare(
         &self,
         cluster: &Cluster,
+        only: &KeyPatterns,
         progress: &Progress,
-    ) -> Result<Comparison, bulk::Error> {
+    ) -> Result<Comparison, Error> {
+        let max_pause = if only.is_all() { MAX_PAUSE } else { MAX_PAUSE_IN_USE };
         let mut n_restarts = 0;
         let found = loop {
-            let snapshot = cluster.snapshot_for_restore(MAX_PAUSE).await?;
-            let found = Self::read(&snapshot, self.start_ms, progress).await;
+            let snapshot = cluster.snapshot_for_restore(max_pause).await?;
+            let found = Self::read(&snapshot, self.start_ms, only, progress).await;
             snapshot.close().await;
             match found {
-                Err(bulk::Error::SnapshotGone(_)) if n_restarts < MAX_RESTARTS => n_restarts += 1,
+                Err(Error::Target(bulk::Error::SnapshotGone(_))) if n_restarts < MAX_RESTARTS => {
+                    n_restarts += 1;
+                }
                 found => break found?,
             }
         };
@@ -87,13 +88,16 @@ impl Contents {
     async fn read(
         snapshot: &Snapshot,
         start_ms: u64,
+        only: &KeyPatterns,
         progress: &Progress,
-    ) -> Result<Self, bulk::Error> {
+    ) -> Result<Self, Error> {
         let mut contents = Self::new(start_ms);
         let mut pages = snapshot.pages("comparing", progress);
         while let Some(page) = pages.try_next().await? {
             for item in page.items() {
                 match item? {
+                    Item::Entry(entry) | Item::Part(Part { entry, .. })
+                        if !only.matches(&entry.key)? => {}
                     Item::Entry(entry) => contents.add(&entry),
                     // The collections of a snapshot are complete, but their parts are interleaved.
                     Item::Part(part) => contents.digest(part.entry.database).add_part(&part),

@@ -8,7 +8,7 @@ use rdb::Entry;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::changes::Rescans;
-use crate::claim::Claim;
+use crate::claim::{Claim, to_set};
 use crate::compare::{self, Depth};
 use crate::difference::Difference;
 use crate::error::Error;
@@ -65,6 +65,8 @@ impl Copier<'_> {
         mode: Mode,
     ) -> Result<Vec<(Bytes, u64)>, Error> {
         let mut sizes = Vec::new();
+        // Every write and deletion passes here, so none can reach another application's key.
+        let keys = self.source.settings.only.filter(keys)?;
         let mut groups = read::probe(&mut self.source, database, keys).await?;
         while !groups.is_empty() {
             let now_ms = self.claim.cluster.now_ms().await?;
@@ -176,7 +178,10 @@ impl Copier<'_> {
         let cluster = self.claim.cluster;
         if self.written_target(database).is_none() {
             // Clients may have started to use this database since the import began.
-            if compare::count(cluster, target).await? > 0 {
+            let only = &self.source.settings.only;
+            if !only.is_all() {
+                compare::require_no_key(cluster, to_set([target]), only).await?;
+            } else if compare::count(cluster, target).await? > 0 {
                 return Err(Error::DatabaseInUse(target));
             }
             self.claim.add_databases([target]).await?;

@@ -36,6 +36,17 @@ pub enum Conflict {
          start it with --discovery off"
     )]
     ModeRefused(String),
+    /// Other applications have keys in these databases, and may depend on their behavior.
+    #[error(
+        "database {databases} has other keys, and differs from the source in {setting}; choose \
+         another database with --db, or change that with CONFIG SET if its applications allow it"
+    )]
+    Shared {
+        /// The cluster's databases.
+        databases: DatabaseSet,
+        /// The name of the setting.
+        setting: &'static str,
+    },
     /// The cluster does not accept another setting.
     #[error(
         "the cluster refuses to set {target} to '{text}', as in the source; finalize its upgrade, \
@@ -62,6 +73,28 @@ pub enum Error {
          servers)"
     )]
     NotEmpty,
+    /// The cluster has a key that `--only` selects, and that no run of this import wrote.
+    #[error(
+        "database {database} of the cluster already has the key {}, which --only selects; narrow \
+         the pattern, choose another database with --db, or, if an abandoned import has left such \
+         keys, delete them",
+        bulk::escape_key(.key)
+    )]
+    PatternInUse {
+        /// The cluster's database.
+        database: u32,
+        /// One of the selected keys.
+        key: bytes::Bytes,
+    },
+    /// None of these patterns matches a key of the source.
+    #[error(
+        "the source has no key for {0}; `ringkv import SOURCE --check` lists its prefixes, and an \
+         application without keys needs no import"
+    )]
+    NothingSelected(bulk::KeyPatterns),
+    /// A pattern is too expensive for one of the keys.
+    #[error(transparent)]
+    SlowPattern(#[from] bulk::SlowPattern),
     /// Clients have written to this database of the cluster before the import has.
     #[error(
         "database {0} of the cluster is not empty, and this import did not write its keys; move \
@@ -81,8 +114,8 @@ pub enum Error {
     },
     /// Another import or a restore has claimed the cluster.
     #[error(
-        "the cluster has an unfinished {0}; run that command again first, or import into a new \
-         cluster"
+        "the cluster has an unfinished {0}; run that command again first, give up an import with \
+         `ringkv import --abandon`, or import into a new cluster"
     )]
     Unfinished(String),
     /// The import of this server has finished, so clients may have written to the cluster since.

@@ -6,10 +6,13 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bulk::{Cluster, DatabaseMap, HashExpiries, Libraries, OnConflict, Progress, Write, Written};
+use bulk::{
+    Cluster, DatabaseMap, HashExpiries, KeyPatterns, Libraries, OnConflict, Progress, Write,
+    Written,
+};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rdb::{Item, Limits, Part, Reader};
+use rdb::{Item, Limits, Part, Reader, SkipReason, Skipped, Value};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,6 +25,7 @@ use crate::document;
 use crate::error::Error;
 use crate::libraries::refusal;
 use crate::options::Options;
+use crate::selection::Unmatched;
 use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
 use crate::unsupported::SkipList;
 
@@ -46,7 +50,7 @@ pub async fn check_file(
     let input = Input::open(path, options, progress)?;
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let pass = input.pass("checking", list.unwrap_or_default(), None).await?;
-    let behavior = input.behavior(&pass.contents);
+    let behavior = input.behavior(&pass.contents, pass.has_documents);
     Adoption { behavior, libraries: &pass.libraries, options, progress }.check(cluster).await?;
     pass.list.into_checked(pass.keys)
 }
@@ -67,15 +71,17 @@ pub async fn import_file(
     let mut input = Input::open(path, options, progress)?;
     input.start_ms = cluster.now_ms().await?;
     let list = if options.skip_file.is_some() { SkipList::default() } else { SkipList::strict() };
-    let Pass { identity, keys, list, contents, libraries } =
+    let Pass { identity, keys, list, contents, libraries, has_documents, .. } =
         input.pass("checking", list, None).await?;
     let has_keys =
         |source| contents.databases().any(|it| options.databases.source(it) == Some(source));
     options.warn_of_empty_databases(has_keys, progress);
-    let summary = Summary { keys, skipped: list.count, ..Summary::default() };
+    let only = &options.only;
+    let summary =
+        Summary { keys, skipped: list.count, has_patterns: !only.is_all(), ..Summary::default() };
     let Some(claim) = Claim::acquire(cluster, &identity, Kind::File, options, progress).await?
     else {
-        let summary = compared(&summary, &contents.compare(cluster, progress).await?);
+        let summary = compared(&summary, &contents.compare(cluster, only, progress).await?);
         if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
             return Err(Error::ChangedSince(mismatch));
         }
@@ -86,7 +92,7 @@ pub async fn import_file(
     };
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
-        let behavior = input.behavior(&contents);
+        let behavior = input.behavior(&contents, has_documents);
         Adoption { behavior, libraries: &libraries, options, progress }.adopt(cluster).await?;
         claim.start().await?;
         claim.add_databases(contents.databases()).await?;
@@ -110,7 +116,7 @@ pub async fn import_file(
         }
         claim.beat().await?;
         libraries.load(cluster, options.library_policy(), progress).await?;
-        let summary = compared(&summary, &contents.compare(cluster, progress).await?);
+        let summary = compared(&summary, &contents.compare(cluster, only, progress).await?);
         let summary = Summary { written, existing: skipped_existing, expired, ..summary };
         if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
             let remark = cluster.eviction_remark(options.databases.targets()).await;
@@ -151,6 +157,7 @@ struct Input {
     length: u64,
     limits: Limits,
     databases: DatabaseMap,
+    only: KeyPatterns,
     /// The cluster's time when the import started, in Unix milliseconds.
     start_ms: u64,
     progress: Progress,
@@ -163,6 +170,8 @@ struct Pass {
     list: SkipList,
     contents: Contents,
     libraries: Libraries,
+    /// Whether the selected databases have a JSON document, even one that `--only` leaves out.
+    has_documents: bool,
 }
 
 impl Input {
@@ -184,20 +193,21 @@ impl Input {
             length: metadata.len(),
             limits: options.limits,
             databases: options.databases.clone(),
+            only: options.only.clone(),
             start_ms: 0,
             progress: progress.clone(),
         })
     }
 
     /// What the file reveals of its server. A database takes one file, so that was standalone.
-    fn behavior(&self, contents: &Contents) -> Behavior {
+    fn behavior(&self, contents: &Contents, has_documents: bool) -> Behavior {
         // Before it had a header of its own, Valkey named itself in the first field.
         let mut start = [0; 21];
         let is_read = self.file.read_exact_at(&mut start, 0).is_ok();
         let is_valkey = start.starts_with(b"VALKEY") || start.ends_with(b"valkey-ver");
         Behavior {
             is_file: true,
-            has_json: contents.has_documents,
+            has_json: has_documents,
             has_valkey_dialect: is_read && is_valkey,
             selected: self.databases.targets(),
             used: contents.databases().filter_map(|it| u8::try_from(it).ok()).collect(),
@@ -231,6 +241,8 @@ impl Input {
         let mut contents = Contents::new(self.start_ms);
         let mut libraries = Libraries::default();
         let mut hash_expiries = HashExpiries::default();
+        let (mut unmatched, mut has_documents) = (Unmatched::new(&self.only), false);
+        let by_start = KeyPatterns::new(self.only.scan_pattern());
         let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
             let is_whole =
@@ -243,6 +255,23 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
+            if let Some((database, key)) = key_of(&item) {
+                if self.databases.target(database).is_none() {
+                    continue;
+                }
+                has_documents |=
+                    matches!(&item, Item::Entry(entry) if matches!(entry.value, Value::Json(_)));
+                // Only the start of an oversized key is known.
+                let is_cut = matches!(
+                    item,
+                    Item::Skipped(Skipped { reason: SkipReason::KeyTooLarge { .. }, .. })
+                );
+                let only = if is_cut { &by_start } else { &self.only };
+                if !only.matches(key)? {
+                    continue;
+                }
+                unmatched.add(key);
+            }
             let Some(mut item) = self.admit(item, &mut list, &mut keys)? else { continue };
             hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {
@@ -281,13 +310,14 @@ impl Input {
         list.flush()?;
         warn_if_newer(&reader, &self.progress);
         drop(reader);
+        unmatched.report(&self.progress)?;
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
         let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
-        Ok(Pass { identity, keys, list, contents, libraries })
+        Ok(Pass { identity, keys, list, contents, libraries, has_documents })
     }
 
-    /// Normalizes and selects an item. Counts and reports a selected key that is not supported.
+    /// Normalizes and renumbers a selected item. Counts and reports a key that is not supported.
     fn admit(
         &self,
         item: Item,
@@ -295,28 +325,28 @@ impl Input {
         n_keys: &mut u64,
     ) -> Result<Option<Item>, Error> {
         let unsupported = match document::normalize_item(item, self.limits.string_bytes) {
-            Ok(item) => return Ok(self.select(item)),
+            Ok(item) => return Ok(self.renumber(item)),
             Err(unsupported) => unsupported,
         };
-        if unsupported.database.and_then(|it| self.databases.target(it)).is_some() {
-            *n_keys += 1;
-            list.report(unsupported)?;
-        }
+        *n_keys += 1;
+        list.report(unsupported)?;
         Ok(None)
     }
 
-    /// Drops a key of a database that is not selected, and renumbers one that is to be written.
-    fn select(&self, mut item: Item) -> Option<Item> {
-        match &mut item {
-            Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
-                entry.database = self.databases.target(entry.database)?;
-            }
-            Item::Skipped(skipped) if is_key(&skipped.reason) => {
-                self.databases.target(skipped.database)?;
-            }
-            Item::Skipped(_) | Item::Script(_) | Item::Library(_) => {}
+    fn renumber(&self, mut item: Item) -> Option<Item> {
+        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
+            entry.database = self.databases.target(entry.database)?;
         }
         Some(item)
+    }
+}
+
+/// The database and the name of an item that is a key, or a part of one.
+fn key_of(item: &Item) -> Option<(u32, &Bytes)> {
+    match item {
+        Item::Entry(entry) | Item::Part(Part { entry, .. }) => Some((entry.database, &entry.key)),
+        Item::Skipped(it) => is_key(&it.reason).then_some((it.database, &it.key)),
+        Item::Script(_) | Item::Library(_) => None,
     }
 }
 

@@ -32,6 +32,7 @@ mod options;
 mod pager;
 mod read;
 mod scans;
+mod selection;
 mod server;
 mod source;
 mod status;

@@ -79,7 +79,7 @@ impl<'a> Importer<'a> {
             claim,
             options,
             progress,
-            streams: Streams::new(options.databases.clone()),
+            streams: Streams::new(options),
             libraries: CopiedLibraries::default(),
             compared: DatabaseSet::EMPTY,
             keys: Vec::new(),
@@ -268,7 +268,9 @@ impl<'a> Importer<'a> {
         };
         let (keys, next) = match (&server, self.copier.written_target(database)) {
             (Some(address), _) => self.copier.source.scan(address, database, cursor).await?,
-            (None, Some(target)) => compare::scan(self.claim.cluster, target, &cursor).await?,
+            (None, Some(target)) => {
+                compare::scan(self.claim.cluster, target, cursor, &self.options.only).await?
+            }
             (None, None) => (Vec::new(), None),
         };
         let may_delete =
@@ -306,9 +308,9 @@ impl<'a> Importer<'a> {
         let mut summary = self.verify(Depth::Elements).await?;
         let source = &mut self.copier.source;
         source.refresh().await?;
-        // The count includes the databases that are not selected and, on a replica, expiry.
+        // The count includes the keys that are not selected and, on a replica, expiry.
         let is_primary = source.status.servers.iter().all(|it| it.info.primary.is_none());
-        if source.n_writes > n_writes && is_primary && self.options.databases.is_all() {
+        if source.n_writes > n_writes && is_primary && !self.options.is_partial() {
             summary.difference.get_or_insert_with(|| "the source still has writes".to_owned());
         }
         Ok(summary)
@@ -358,9 +360,20 @@ impl<'a> Importer<'a> {
         self.progress.set_phase("verifying", None);
         self.copy_libraries().await?;
         let skipped = self.copier.skip_list.count;
+        let is_all = self.options.only.is_all();
+        let mut keys = if is_all { self.copier.source.status.n_keys() } else { 0 };
         let mut cluster_keys = 0;
         let mut difference = None;
         for database in self.copier.databases() {
+            if !is_all {
+                let is_written = self.copier.written_target(database).is_some();
+                let mut verifier = self.verifier(depth);
+                let found = verifier.compare_selected(database, is_written, skipped).await?;
+                keys += found.at_source;
+                cluster_keys += found.in_cluster;
+                difference = difference.or(found.difference);
+                continue;
+            }
             let n_copied = match self.copier.written_target(database) {
                 Some(target) => compare::count(self.claim.cluster, target).await?,
                 None => 0,
@@ -372,8 +385,9 @@ impl<'a> Importer<'a> {
             }
         }
         Ok(Summary {
-            keys: self.copier.source.status.n_keys(),
+            keys,
             cluster_keys: Some(cluster_keys),
+            has_patterns: !is_all,
             evicted: self.copier.source.n_evicted,
             skipped,
             difference,
@@ -393,9 +407,10 @@ impl<'a> Importer<'a> {
 
     fn show_progress(&self, n_waiting: usize) {
         let status = &self.copier.source.status;
+        let n_keys = self.options.only.is_all().then(|| status.n_keys());
         let (phase, total) = match self.scans.current() {
-            Some(Scan { server: Some(_), .. }) => ("copying", Some(status.n_keys())),
-            Some(_) => ("comparing", Some(status.n_keys())),
+            Some(Scan { server: Some(_), .. }) => ("copying", n_keys),
+            Some(_) => ("comparing", n_keys),
             None if self.options.follow => ("following", None),
             None => return,
         };

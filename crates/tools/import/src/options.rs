@@ -18,6 +18,8 @@ pub struct Options {
     pub follow: bool,
     /// The databases to copy, and their numbers in the cluster.
     pub databases: bulk::DatabaseMap,
+    /// The keys to copy. With patterns, the databases may be in use, and are not closed.
+    pub only: bulk::KeyPatterns,
     /// Whether a repeated import of a server may replace and delete what clients may have written.
     pub overwrite: bool,
     /// Whether function libraries replace those of the cluster that have the same names.
@@ -29,8 +31,13 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether the source may have keys that the import leaves out.
+    pub(crate) fn is_partial(&self) -> bool {
+        !self.databases.is_all() || !self.only.is_all()
+    }
+
     pub(crate) fn library_policy(&self) -> bulk::LibraryPolicy {
-        let is_partial = !self.databases.is_all();
+        let is_partial = self.is_partial();
         let replaces = self.replace_libraries || self.overwrite && !is_partial;
         bulk::LibraryPolicy { replaces, is_partial }
     }

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::live::Importer;
 use crate::options::Options;
 use crate::read::{self, Fetched, Found, Probe};
+use crate::selection::Unmatched;
 use crate::source::Source;
 use crate::summary::{Checked, Summary, Unsupported};
 use crate::unsupported::SkipList;
@@ -34,7 +35,7 @@ pub async fn check_server(
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
     let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
-    progress.set_phase("checking", Some(status.n_keys()));
+    progress.set_phase("checking", options.only.is_all().then(|| status.n_keys()));
     let (behavior, libraries) = (source.behavior().await?, source.function_libraries().await?);
     Adoption { behavior, libraries: &libraries.supported()?, options, progress }
         .check(cluster)
@@ -42,6 +43,7 @@ pub async fn check_server(
     for item in libraries.unsupported {
         list.report(item)?;
     }
+    let (mut unmatched, mut n_keys) = (Unmatched::new(&options.only), 0);
     for server in &status.servers {
         for &database in server.info.keys.keys() {
             let mut next = Some(Bytes::from("0"));
@@ -50,15 +52,18 @@ pub async fn check_server(
                 (keys, next) = source.scan(&server.address, database, cursor).await?;
                 progress.advance(keys.len() as u64);
                 progress.add(keys.len() as u64, 0);
+                n_keys += keys.len() as u64;
+                keys.iter().for_each(|key| unmatched.add(key));
                 check_keys(&mut source, database, keys, &mut list).await?;
             }
         }
     }
+    unmatched.report(progress)?;
     source.refresh().await?;
     Ok(Checked {
         evicted: source.n_evicted,
         missing_commands,
-        ..list.into_checked(status.n_keys())?
+        ..list.into_checked(if options.only.is_all() { status.n_keys() } else { n_keys })?
     })
 }
 
@@ -113,11 +118,31 @@ pub async fn import_server(
     let claim = Claim::acquire(cluster, &url.address, kind, options, progress).await?;
     let claim = claim.ok_or_else(|| Error::AlreadyFinished(url.address.clone()))?;
     let work = async {
+        // A resumed import must also copy the deletion of its last key.
+        if claim.databases().is_empty() {
+            require_matches(&mut source, progress).await?;
+        }
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
         Importer::new(source, &claim, list, options, progress).run().await
     };
     claim.hold(Box::pin(work)).await
+}
+
+/// Scans the source until each pattern has matched a key.
+async fn require_matches(source: &mut Source, progress: &Progress) -> Result<(), Error> {
+    let mut unmatched = Unmatched::new(&source.settings.only);
+    for server in source.status.servers.clone() {
+        for &database in server.info.keys.keys() {
+            let mut next = Some(Bytes::from("0"));
+            while let Some(cursor) = next.filter(|_| !unmatched.is_empty()) {
+                let keys;
+                (keys, next) = source.scan(&server.address, database, cursor).await?;
+                keys.iter().for_each(|key| unmatched.add(key));
+            }
+        }
+    }
+    unmatched.report(progress)
 }
 
 async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
@@ -128,6 +153,7 @@ async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
         tls: options.tls.clone(),
         limits: options.limits,
         databases: options.databases.clone(),
+        only: options.only.clone(),
     };
     Source::connect(&url.address, settings).await
 }

@@ -178,20 +178,21 @@ impl Source {
         Ok(usage)
     }
 
-    /// Returns one page of a server's keys, and the cursor of the next page if there is one.
+    /// Returns the selected keys of one page of a server, and the cursor of the next page if there is one.
     pub(crate) async fn scan(
         &mut self,
         address: &str,
         database: u32,
         cursor: Bytes,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
+        let scan = scan_command(cursor, &self.settings.only);
         let server = self.server(address).await?;
         server.select(database).await?;
-        let reply = server.call(command!["SCAN", cursor, "COUNT", BATCH_KEYS.to_string()]).await?;
+        let reply = server.call(scan).await?;
         if let [Reply::Text(next), Reply::Array(keys)] = reply.items()
             && let Some(keys) = keys.iter().map(|key| key.text().cloned()).collect()
         {
-            return Ok((keys, (next != "0").then(|| next.clone())));
+            return Ok((self.settings.only.filter(keys)?, (next != "0").then(|| next.clone())));
         }
         Err(Error::unexpected("SCAN", &reply))
     }
@@ -296,6 +297,13 @@ impl Source {
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
         })
     }
+}
+
+/// A SCAN whose reply still has to be filtered.
+pub(crate) fn scan_command(cursor: Bytes, only: &bulk::KeyPatterns) -> Command {
+    let mut scan = command!["SCAN", cursor, "COUNT", BATCH_KEYS.to_string()];
+    scan.extend(only.scan_pattern().into_iter().flat_map(|it| command!["MATCH", it]));
+    scan
 }
 
 async fn command_statistics(address: &str, settings: &Settings) -> Result<Reply, Error> {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bulk::DatabaseMap;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::changes::Changes;
 use crate::error::Error;
+use crate::options::Options;
 use crate::source::Source;
 use crate::status::Server;
 use crate::stream::{Positions, Stream};
@@ -24,8 +24,9 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    pub(crate) fn new(databases: DatabaseMap) -> Self {
-        Self { changes: Arc::new(Mutex::new(Changes::new(databases))), by_address: BTreeMap::new() }
+    pub(crate) fn new(options: &Options) -> Self {
+        let changes = Changes::new(options.databases.clone(), options.only.clone());
+        Self { changes: Arc::new(Mutex::new(changes)), by_address: BTreeMap::new() }
     }
 
     /// Opens a stream for each server whose stream has ended, or that has none. The latter starts

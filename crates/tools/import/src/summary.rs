@@ -16,6 +16,8 @@ pub struct Summary {
     pub keys: u64,
     /// The keys in the imported databases of the cluster. Earlier releases do not count them.
     pub cluster_keys: Option<u64>,
+    /// Whether these two counts cover only the keys that `--only` selects.
+    pub has_patterns: bool,
     /// One of the ways in which the two sides differ, if they do.
     pub difference: Option<String>,
     /// The writes to the cluster. A key of a server counts once for each time that it was copied.

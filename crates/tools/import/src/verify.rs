@@ -4,6 +4,8 @@
 //! Key counts prove little, because Redis counts expired keys until it removes them. So they only
 //! decide how far to search, and the two sides differ only if the search finds a key that does.
 
+use std::collections::BTreeSet;
+
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
 
@@ -12,7 +14,7 @@ use crate::difference::Difference;
 use crate::error::Error;
 use crate::read::{self, Fetched, Found};
 use crate::scans::Scan;
-use crate::source::Source;
+use crate::source::{BATCH_KEYS, Source};
 use crate::streams::Streams;
 
 /// The batches of up to 1,000 keys or a few MiB that are compared even if the counts are equal.
@@ -29,6 +31,14 @@ const fn search_limit(own: u64, other: u64, n_doubtful: u64) -> usize {
         surplus if surplus <= n_doubtful => MAX_SAMPLE_BATCHES,
         _ => usize::MAX,
     }
+}
+
+/// The keys of one database that `--only` selects.
+#[derive(Debug, Default)]
+pub(crate) struct Selected {
+    pub(crate) at_source: u64,
+    pub(crate) in_cluster: u64,
+    pub(crate) difference: Option<String>,
 }
 
 pub(crate) struct Verifier<'a> {
@@ -75,27 +85,108 @@ impl Verifier<'_> {
         self.search(Scan::new(None, database), search_limit(n_copied, n_keys, n_expiring)).await
     }
 
+    /// Like [`Self::find_difference`] for the keys that `--only` selects, which only a scan can
+    /// count. The same scan yields the keys that are always compared, because the writers wait.
+    pub(crate) async fn compare_selected(
+        &mut self,
+        database: u32,
+        is_written: bool,
+        n_skipped: u64,
+    ) -> Result<Selected, Error> {
+        let status = self.source.status.clone();
+        let servers = status.servers.iter().map(|it| Scan::new(Some(it.address.clone()), database));
+        let scans = Vec::from_iter(servers.chain(is_written.then(|| Scan::new(None, database))));
+        let (mut found, mut sample) = (Selected::default(), BTreeSet::new());
+        for scan in &scans {
+            let mut next = Some(scan.cursor.clone());
+            let mut n_batches = 0;
+            while next.is_some() {
+                let keys = self.next_keys(scan, &mut next).await?;
+                let count = if scan.server.is_some() {
+                    &mut found.at_source
+                } else {
+                    &mut found.in_cluster
+                };
+                *count += keys.len() as u64;
+                sample.extend(keys.into_iter().filter(|_| n_batches < MIN_BATCHES));
+                n_batches += 1;
+            }
+        }
+        let mut groups = read::probe(self.source, database, sample.into_iter().collect()).await?;
+        while found.difference.is_none() && !groups.is_empty() {
+            found.difference = self.compare_batch(database, &mut groups).await?;
+        }
+        let n_expiring = status.sum(|info| info.expiring_keys.get(&database).copied());
+        let Selected { at_source, in_cluster, .. } = found;
+        for scan in scans {
+            let limit = match scan.server {
+                Some(_) => {
+                    search_limit(at_source, in_cluster, n_expiring.saturating_add(n_skipped))
+                }
+                None => search_limit(in_cluster, at_source, n_expiring),
+            };
+            if found.difference.is_none() && (limit > MIN_BATCHES || self.depth == Depth::Elements)
+            {
+                found.difference = self.search(scan, limit).await?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads the next page of a scan. With `--only`, reads as many as fill a batch.
+    async fn next_keys(
+        &mut self,
+        scan: &Scan,
+        next: &mut Option<Bytes>,
+    ) -> Result<Vec<Bytes>, Error> {
+        let mut all = Vec::new();
+        while let Some(cursor) = next.take() {
+            let settings = &self.source.settings;
+            let keys;
+            (keys, *next) = match (&scan.server, settings.target(scan.database)) {
+                (Some(address), _) => self.source.scan(address, scan.database, cursor).await?,
+                (None, Some(target)) => {
+                    compare::scan(self.cluster, target, cursor, &settings.only).await?
+                }
+                (None, None) => break,
+            };
+            all.extend(keys);
+            if self.source.settings.only.is_all() || all.len() >= BATCH_KEYS {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Takes at least one group, and describes a key of it that differs.
+    async fn compare_batch(
+        &mut self,
+        database: u32,
+        groups: &mut read::Groups,
+    ) -> Result<Option<String>, Error> {
+        let now_ms = self.cluster.now_ms().await?;
+        let batch = read::fetch(self.source, database, groups, now_ms).await?;
+        self.progress.add(batch.len() as u64, 0);
+        let found = self.first_unexplained(database, batch).await?;
+        let found = found.zip(self.source.settings.target(database));
+        Ok(found.map(|((key, difference), target)| difference.describe(target, &key)))
+    }
+
     /// Compares the keys of a scan until one differs, but for no more than `max_batches`.
     async fn search(&mut self, scan: Scan, max_batches: usize) -> Result<Option<String>, Error> {
         let database = scan.database;
-        let Some(target) = self.source.settings.target(database) else { return Ok(None) };
-        let mut next = Some(scan.cursor);
+        let mut next = self.source.settings.target(database).map(|_| scan.cursor.clone());
         let mut groups = read::Groups::new();
         for _ in 0..if self.depth == Depth::Elements { usize::MAX } else { max_batches } {
             if groups.is_empty() {
-                let Some(cursor) = next else { break };
-                let keys;
-                (keys, next) = match &scan.server {
-                    Some(address) => self.source.scan(address, database, cursor).await?,
-                    None => compare::scan(self.cluster, target, &cursor).await?,
-                };
+                if next.is_none() {
+                    break;
+                }
+                let keys = self.next_keys(&scan, &mut next).await?;
                 groups = read::probe(self.source, database, keys).await?;
             }
-            let now_ms = self.cluster.now_ms().await?;
-            let batch = read::fetch(self.source, database, &mut groups, now_ms).await?;
-            self.progress.add(batch.len() as u64, 0);
-            if let Some((key, difference)) = self.first_unexplained(database, batch).await? {
-                return Ok(Some(difference.describe(target, &key)));
+            if let Some(found) = self.compare_batch(database, &mut groups).await? {
+                return Ok(Some(found));
             }
         }
         Ok(None)

@@ -1,20 +1,12 @@
 //! Pure. Decides which keys of a backup are restored, and into which database.
 
-use bulk::DatabaseMap;
+use bulk::{DatabaseMap, KeyPatterns};
 use rdb::{Item, Part};
-use resp::redis::Glob;
 
 use crate::error::Error;
 
-pub(super) fn is_selected(patterns: &[Glob], key: &[u8]) -> Result<bool, Error> {
-    const TOO_SLOW: &str = "--only: the pattern takes too long to match; use a simpler one";
-    for pattern in patterns {
-        // A glob's step limit applies to all its matches together, so each key gets a fresh one.
-        if Glob::clone(pattern).matches(key).map_err(|_| Error::Usage(TOO_SLOW.to_owned()))? {
-            return Ok(true);
-        }
-    }
-    Ok(patterns.is_empty())
+pub(super) fn is_selected(patterns: &KeyPatterns, key: &[u8]) -> Result<bool, Error> {
+    patterns.matches(key).map_err(|error| Error::Usage(error.to_string()))
 }
 
 /// Moves a key to its target database. Returns `None` if its database is not selected.

@@ -67,6 +67,22 @@ fn the_selected_databases_answer_cluster_like_the_source() {
 }
 
 #[test]
+fn a_database_with_other_keys_gets_flags_but_keeps_its_behavior() {
+    let cluster = Destination { shared: set("0,2"), ..in_use() };
+    let source = Behavior { flags: Some(b"Ex".into()), selected: set("0,2"), ..server() };
+    assert_eq!(changes(&source, &cluster), "notify-keyspace-events@2=xE");
+    for (source, name) in [
+        (Behavior { has_json: false, ..server() }, DOCUMENTS.name),
+        (Behavior { is_cluster: true, ..server() }, STANDALONE.name),
+    ] {
+        let refused = source.plan(&cluster, false).unwrap_err();
+        assert!(
+            matches!(refused, Error::Settings(Conflict::Shared { setting, .. }) if setting == name)
+        );
+    }
+}
+
+#[test]
 fn a_database_must_not_evict_what_the_source_keeps() {
     use Eviction::{AllKeys, KeysWithTtl};
     for (policy, eviction, fails, expected) in [
