@@ -1,5 +1,7 @@
 //! Shell. `ringkv import`: copies an RDB file or a running Redis into the cluster.
 
+mod plan;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -36,8 +38,8 @@ pub(crate) struct ImportArgs {
                 rediss:// uses TLS"
     )]
     source: Option<PathBuf>,
-    /// List what does not fit or behaves differently, without writing. Needs no cluster, but
-    /// compares the settings and libraries with those of the one at --url
+    /// List what does not fit, and a plan with the prefixes, users and settings, without writing.
+    /// Needs no cluster, but compares the settings and libraries with those of the one at --url
     #[arg(long, conflicts_with = "follow")]
     check: bool,
     /// Keep copying the server's changes until `ringkv import --finish`
@@ -108,7 +110,7 @@ pub(crate) struct ImportArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv import dump.rdb --check             list what would not fit
+  ringkv import dump.rdb --check             list what would not fit, and a plan
   ringkv import dump.rdb
   ringkv import redis://old:6379 --follow    copy a server, and keep up with its changes
   ringkv import --finish                     cut over, once the writers have stopped
@@ -325,12 +327,15 @@ fn report_check(
     let warnings = progress.reading().warnings;
     let has_warnings = !warnings.is_empty();
     let document = Timed { result: checked, warnings, seconds: elapsed.as_secs_f64() };
-    Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
-        0 if has_warnings => {
-            format!("the data fits ({}), but see the warnings\n", plural(result.keys, "key"))
-        }
-        0 => format!("everything fits ({})\n", plural(result.keys, "key")),
-        _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
+    Terminal::print_document(args.json, &document, |Timed { result, .. }| {
+        let verdict = match unsupported {
+            0 if has_warnings => {
+                format!("the data fits ({}), but see the warnings\n", plural(result.keys, "key"))
+            }
+            0 => format!("everything fits ({})\n", plural(result.keys, "key")),
+            _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
+        };
+        verdict + &plan::describe(&result.plan)
     });
     if unsupported == 0 {
         return Ok(());

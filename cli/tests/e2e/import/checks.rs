@@ -1,6 +1,6 @@
 //! What a check finds besides keys that do not fit.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use e2e::redis_server::{Flavor, RedisServer};
 use e2e::scenario;
 use serde_json::{Value, json};
@@ -29,6 +29,47 @@ fn missing_commands_cause_warnings_but_no_failure() -> Result<()> {
         ensure!(output.stdout.starts_with(b"the data fits"), "{output:?}");
         run(&mut source, "CONFIG RESETSTAT").await?;
         ensure!(check.output().await?.stdout.starts_with(b"everything fits"));
+        Ok(())
+    })
+}
+
+#[test]
+fn the_plan_has_prefixes_users_and_settings_but_no_secret() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let mut source = server.client().await?;
+        let commands = format!(
+            "MSET shop:1 ab shop:2 cd plain 1 a\x1b:1 1; SELECT 3; SET it's*:1 1; \
+             ACL SETUSER shop on #{} ~shop:* +@all; ACL SETUSER x\x1b on nopass; \
+             CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru notify-keyspace-events Ex",
+            "5e88".repeat(16)
+        );
+        run(&mut source, &commands).await?;
+        source.call(&[vec![&b"RPUSH"[..], b"jobs:1"], vec![&b"job"[..]; 1_500]].concat()).await?;
+        let (live, file) = (import_of(&server).arg("--check"), import(&save(&server).await?));
+        let plan = live.json().await?["plan"].take();
+        let prefixes = plan["prefixes"].as_array().context("no prefixes")?;
+        assert_eq!(
+            prefixes[1],
+            json!({"database": 0, "pattern": "shop:*", "keys": 2, "bytes": 16})
+        );
+        ensure!(prefixes[0]["keys"] == 1 && prefixes[0]["bytes"].as_u64() > Some(4_500), "{plan}");
+        assert_eq!(plan["others"]["keys"], 2);
+        assert_eq!(file.arg("--check").json().await?["plan"]["prefixes"], plan["prefixes"]);
+        assert_eq!(live.clone().arg("--only=shop:*").json().await?["keys"], 2);
+
+        let output = live.output().await?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        for expected in [
+            r"--db 3 --only 'it'\''s\*:*'",
+            "shop: ~shop:*\n",
+            r"x\x1b: no keys (rewrite its line without nopass)",
+            "maxmemory-policy: needs --eviction 0=allkeys-lru,3=allkeys-lru",
+            "the import runs CONFIG SET notify-keyspace-events 'xE'",
+        ] {
+            ensure!(text.contains(expected), "{expected} is not in {text}");
+        }
+        ensure!(!text.contains('\x1b') && !format!("{text}{plan}").contains("5e88"), "{text}");
         Ok(())
     })
 }

@@ -8,6 +8,7 @@ use crate::behavior::{Behavior, Destination, Plan};
 use crate::error::{Conflict, Error};
 use crate::libraries::require_no_conflict;
 use crate::options::Options;
+use crate::survey::Survey;
 
 /// What a source brings besides its keys.
 pub(crate) struct Adoption<'a> {
@@ -42,6 +43,11 @@ impl Adoption<'_> {
         let plan = self.behavior.plan(&destination, self.options.keep_settings)?;
         plan.warnings.iter().for_each(|warning| self.progress.warn(warning));
         Ok(plan)
+    }
+
+    /// Like [`Self::check`], but returns the plan of a check, which still lacks the keys.
+    pub(crate) async fn survey(&self, cluster: Option<&Cluster>) -> Result<Survey, Error> {
+        Ok(self.behavior.survey(self.check(cluster).await?))
     }
 
     /// Changes the cluster's settings. This must precede the first write.

@@ -11,6 +11,7 @@ use ring::DatabaseSet;
 use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, STANDALONE, Setting, Target, Values};
 
 use crate::error::{Conflict, Error};
+use crate::survey::{DifferentSetting, MAX_USERS, Survey, User};
 use crate::wire::Reply;
 
 /// How many users a warning names.
@@ -29,8 +30,8 @@ pub(crate) struct Behavior {
     pub(crate) flags: Option<Vec<u8>>,
     /// The eviction policy that is in effect.
     pub(crate) policy: Option<String>,
-    /// The quoted names of the users, except for a default user without restrictions.
-    pub(crate) users: Option<BTreeSet<String>>,
+    /// The enabled users.
+    pub(crate) users: Option<BTreeSet<User>>,
     /// The cluster's databases that the import selects.
     pub(crate) selected: DatabaseSet,
     /// Those of them that get keys.
@@ -56,6 +57,14 @@ pub(crate) struct Plan {
     /// The values to set before the first key.
     pub(crate) changes: Vec<(Target, i64)>,
     pub(crate) warnings: Vec<String>,
+    /// The differences that an option or a command removes.
+    pub(crate) settings: Vec<DifferentSetting>,
+}
+
+impl Plan {
+    fn add_option(&mut self, name: &'static str, remedy: String) {
+        self.settings.push(DifferentSetting { name, remedy, is_adopted: false });
+    }
 }
 
 impl Destination {
@@ -103,7 +112,7 @@ impl Behavior {
         }
         match (users, &mut self.users) {
             (Reply::Array(lines), Some(users)) => {
-                users.extend(lines.iter().filter_map(|line| user_name(line.text()?)));
+                users.extend(lines.iter().filter_map(|line| User::parse(line.text()?)));
             }
             _ => self.users = None,
         }
@@ -122,18 +131,30 @@ impl Behavior {
                 return Err(Error::Settings(conflict));
             }
             plan.warnings.push(conflict.to_string());
+            if let Conflict::Discovery(_) = conflict {
+                plan.add_option("cluster-enabled", "--discovery auto".to_owned());
+            }
         }
         let own = self.selected - cluster.shared;
         plan.changes.extend(cluster.changes(own, &DOCUMENTS, |_| self.has_json.into()));
         self.compare_flags(cluster, &mut plan);
         plan.warnings.extend(self.remarks());
-        if keeps_settings {
-            plan.warnings.extend(plan.changes.drain(..).map(|(target, value)| {
-                let text = (target.setting.format)(value);
-                format!("for the behavior of the source, run CONFIG SET {target} '{text}'")
-            }));
+        for (target, value) in &plan.changes {
+            let remedy = format!("CONFIG SET {target} '{}'", (target.setting.format)(*value));
+            if keeps_settings {
+                plan.warnings.push(format!("for the behavior of the source, run {remedy}"));
+            }
+            let (name, is_adopted) = (target.setting.name, !keeps_settings);
+            plan.settings.push(DifferentSetting { name, remedy, is_adopted });
         }
+        plan.changes.retain(|_| !keeps_settings);
         Ok(plan)
+    }
+
+    /// The users and the settings, as a check lists them.
+    pub(crate) fn survey(&self, plan: Plan) -> Survey {
+        let users = self.users.as_ref().map(|it| it.iter().take(MAX_USERS).cloned().collect());
+        Survey { users, settings: plan.settings, ..Survey::default() }
     }
 
     fn compare_eviction(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
@@ -165,6 +186,10 @@ impl Behavior {
                 eviction_option(less, policy)
             )
         }));
+        if !differing.is_empty() {
+            let option = format!("--eviction {}", eviction_option(differing, policy));
+            plan.add_option("maxmemory-policy", option);
+        }
         let option = eviction_option(more, policy);
         if more.is_empty() { Ok(()) } else { Err(Conflict::Evicts { databases: more, option }) }
     }
@@ -232,19 +257,22 @@ impl Behavior {
                  events, set it with CONFIG SET"
             ));
         }
+        let users = self.users.iter().flatten().filter(|user| !user.is_plain_default);
+        let users = BTreeSet::from_iter(users.map(|user| format!("\"{}\"", user.name)));
         match &self.users {
             None if !self.is_file => remarks.push(
-                "the source refuses ACL LIST, so its users are unknown; define those that \
-                 applications need with --users-file"
+                "the source refuses ACL LIST, so its users are unknown; pass its ACL file to \
+                 --users-file or auth.usersSecret"
                     .to_owned(),
             ),
-            Some(users) if !users.is_empty() => {
+            Some(_) if !users.is_empty() => {
                 let mut names = Vec::from_iter(users.iter().take(MAX_LISTED_USERS).cloned());
                 let n_others = users.len() - names.len();
                 names.extend((n_others > 0).then(|| format!("and {n_others} more")));
                 remarks.push(format!(
-                    "the source's users and their access rules are not imported: {}; define them \
-                     with --users-file",
+                    "the source's users are not imported: {}; unless the cluster has them, pass \
+                     the source's ACL file, or the output of ACL LIST, to --users-file or \
+                     auth.usersSecret",
                     names.join(", ")
                 ));
             }
@@ -264,16 +292,6 @@ impl Behavior {
 /// The value of `--eviction` that gives these databases a policy.
 fn eviction_option(databases: DatabaseSet, policy: &str) -> String {
     Vec::from_iter(databases.iter().map(|database| format!("{database}={policy}"))).join(",")
-}
-
-/// The quoted name in a line of ACL LIST, unless the user is disabled, or is the default user and
-/// may do everything. The rest of the line has hashes of passwords, and must not be shown.
-fn user_name(line: &[u8]) -> Option<String> {
-    let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-    let [_, name, rules @ ..] = &words[..] else { return None };
-    let has = |rule: &str| rules.contains(&rule.as_bytes());
-    let is_unrestricted = has("~*") && has("+@all") && !rules.iter().any(|it| it.starts_with(b"-"));
-    (has("on") && !(*name == b"default" && is_unrestricted)).then(|| bulk::escape_key(name))
 }
 
 #[cfg(test)]

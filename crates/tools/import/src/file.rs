@@ -12,7 +12,7 @@ use bulk::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rdb::{Item, Limits, Part, Reader, SkipReason, Skipped, Value};
+use rdb::{Entry, Item, Limits, Part, Reader, SkipReason, Skipped, Value};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,6 +27,7 @@ use crate::libraries::refusal;
 use crate::options::Options;
 use crate::selection::Unmatched;
 use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
+use crate::survey::Prefixes;
 use crate::unsupported::SkipList;
 
 const MAX_BATCH_KEYS: usize = 4_096;
@@ -47,12 +48,13 @@ pub async fn check_file(
     options: &Options,
     progress: &Progress,
 ) -> Result<Checked, Error> {
-    let input = Input::open(path, options, progress)?;
+    let input = Input { counts_prefixes: true, ..Input::open(path, options, progress)? };
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let pass = input.pass("checking", list.unwrap_or_default(), None).await?;
     let behavior = input.behavior(&pass.contents, pass.has_documents);
-    Adoption { behavior, libraries: &pass.libraries, options, progress }.check(cluster).await?;
-    pass.list.into_checked(pass.keys)
+    let adoption = Adoption { behavior, libraries: &pass.libraries, options, progress };
+    let plan = pass.prefixes.complete(adoption.survey(cluster).await?);
+    Ok(Checked { plan, ..pass.list.into_checked(pass.keys)? })
 }
 
 /// Imports an RDB file, and compares the cluster with it. It never overwrites a key, so an
@@ -158,6 +160,7 @@ struct Input {
     limits: Limits,
     databases: DatabaseMap,
     only: KeyPatterns,
+    counts_prefixes: bool,
     /// The cluster's time when the import started, in Unix milliseconds.
     start_ms: u64,
     progress: Progress,
@@ -170,6 +173,7 @@ struct Pass {
     list: SkipList,
     contents: Contents,
     libraries: Libraries,
+    prefixes: Prefixes,
     /// Whether the selected databases have a JSON document, even one that `--only` leaves out.
     has_documents: bool,
 }
@@ -194,6 +198,7 @@ impl Input {
             limits: options.limits,
             databases: options.databases.clone(),
             only: options.only.clone(),
+            counts_prefixes: false,
             start_ms: 0,
             progress: progress.clone(),
         })
@@ -243,6 +248,14 @@ impl Input {
         let mut hash_expiries = HashExpiries::default();
         let (mut unmatched, mut has_documents) = (Unmatched::new(&self.only), false);
         let by_start = KeyPatterns::new(self.only.scan_pattern());
+        let (mut prefixes, mut collection_bytes) = (Prefixes::default(), 0);
+        let mut count = |entry: &Entry, n_bytes| {
+            if let Some(source) =
+                self.databases.source(entry.database).filter(|_| self.counts_prefixes)
+            {
+                prefixes.add(source, &entry.key, n_bytes);
+            }
+        };
         let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
             let is_whole =
@@ -278,12 +291,18 @@ impl Input {
                 Item::Entry(entry) if has_database(entry.database) => {
                     keys += 1;
                     batch_bytes += entry.value.n_bytes() as u64;
+                    count(&entry, entry.value.n_bytes());
                     contents.add(&entry);
                     batch.push(Write::Insert(entry));
                 }
                 Item::Part(part) if has_database(part.entry.database) => {
                     keys += u64::from(part.is_last);
                     batch_bytes += part.entry.value.n_bytes() as u64;
+                    let before = if part.offset == 0 { 0 } else { collection_bytes };
+                    collection_bytes = part.entry.value.n_bytes().saturating_add(before);
+                    if part.is_last {
+                        count(&part.entry, collection_bytes);
+                    }
                     contents.add_part(&part);
                     batch.push(Write::Part { part, nonce, on_conflict: OnConflict::Keep });
                 }
@@ -314,7 +333,7 @@ impl Input {
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
         let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
-        Ok(Pass { identity, keys, list, contents, libraries, has_documents })
+        Ok(Pass { identity, keys, list, contents, libraries, prefixes, has_documents })
     }
 
     /// Normalizes and renumbers a selected item. Counts and reports a key that is not supported.

@@ -103,12 +103,14 @@ impl Found {
         }
     }
 
-    /// Skips to the last part of a collection, to find out whether all of it fits.
-    pub(crate) async fn read_to_end(mut self, source: &mut Source) -> Result<Self, Error> {
+    /// Skips to the last part of a collection, to find out whether all of it fits, and its size.
+    pub(crate) async fn read_to_end(mut self, source: &mut Source) -> Result<(Self, usize), Error> {
+        let mut n_bytes = self.n_bytes();
         while let Self::Part(Part { is_last: false, .. }, parts) = self {
             self = parts.next(source).await?;
+            n_bytes = n_bytes.saturating_add(self.n_bytes());
         }
-        Ok(self)
+        Ok((self, n_bytes))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::read::{self, Fetched, Found, Probe};
 use crate::selection::Unmatched;
 use crate::source::Source;
 use crate::summary::{Checked, Summary, Unsupported};
+use crate::survey::Prefixes;
 use crate::unsupported::SkipList;
 use crate::url::SourceUrl;
 
@@ -37,9 +38,8 @@ pub async fn check_server(
     let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
     progress.set_phase("checking", options.only.is_all().then(|| status.n_keys()));
     let (behavior, libraries) = (source.behavior().await?, source.function_libraries().await?);
-    Adoption { behavior, libraries: &libraries.supported()?, options, progress }
-        .check(cluster)
-        .await?;
+    let adoption = Adoption { behavior, libraries: &libraries.supported()?, options, progress };
+    let (survey, mut prefixes) = (adoption.survey(cluster).await?, Prefixes::default());
     for item in libraries.unsupported {
         list.report(item)?;
     }
@@ -54,7 +54,7 @@ pub async fn check_server(
                 progress.add(keys.len() as u64, 0);
                 n_keys += keys.len() as u64;
                 keys.iter().for_each(|key| unmatched.add(key));
-                check_keys(&mut source, database, keys, &mut list).await?;
+                check_keys(&mut source, database, keys, &mut list, &mut prefixes).await?;
             }
         }
     }
@@ -63,6 +63,7 @@ pub async fn check_server(
     Ok(Checked {
         evicted: source.n_evicted,
         missing_commands,
+        plan: prefixes.complete(survey),
         ..list.into_checked(if options.only.is_all() { status.n_keys() } else { n_keys })?
     })
 }
@@ -82,16 +83,25 @@ async fn check_keys(
     database: u32,
     keys: Vec<Bytes>,
     list: &mut SkipList,
+    prefixes: &mut Prefixes,
 ) -> Result<(), Error> {
     let mut groups = read::probe(source, database, keys).await?;
     for group in &mut groups {
         // The length of a string already shows that it fits.
-        group.retain(|(_, probe)| !matches!(probe, Probe::String(_)));
+        group.retain(|(key, probe)| {
+            let Probe::String(n_bytes) = probe else { return true };
+            prefixes.add(database, key, *n_bytes);
+            false
+        });
     }
     while !groups.is_empty() {
         for Fetched { key, found, .. } in read::fetch(source, database, &mut groups, 0).await? {
-            if let Found::Unsupported(reason) = found.read_to_end(source).await? {
-                list.report(Unsupported { database: Some(database), key, reason })?;
+            match found.read_to_end(source).await? {
+                (Found::Missing, _) => {}
+                (Found::Unsupported(reason), _) => {
+                    list.report(Unsupported { database: Some(database), key, reason })?;
+                }
+                (_, n_bytes) => prefixes.add(database, &key, n_bytes),
             }
         }
     }

@@ -8,6 +8,8 @@ use rdb::{SkipReason, Skipped};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::survey::Survey;
+
 /// The result of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -70,6 +72,8 @@ pub struct Checked {
     /// The calls of each command that a server has run and ringkv lacks, by a name such as `swapdb`
     /// or `memory|stats`.
     pub missing_commands: BTreeMap<String, u64>,
+    /// What it takes to move the source.
+    pub plan: Survey,
 }
 
 /// Something in the source that ringkv cannot store. In JSON, a name that is not UTF-8 appears as

@@ -211,7 +211,7 @@ impl Verifier<'_> {
         different.retain(|(it, _)| !self.streams.changes.lock().contains(database, &it.key));
         for (Fetched { key, found, .. }, difference) in different {
             let is_skipped = difference == Difference::Missing
-                && matches!(found.read_to_end(self.source).await?, Found::Unsupported(_));
+                && matches!(found.read_to_end(self.source).await?.0, Found::Unsupported(_));
             if !is_skipped {
                 return Ok(Some((key, difference)));
             }

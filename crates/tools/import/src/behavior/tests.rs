@@ -120,10 +120,13 @@ fn users_unknown_flags_refusals_and_the_dialect_are_named() {
     let text = warnings(&source);
     assert!(text.contains("imported: \"shop\";") && !text.contains("5e88"), "{text}");
     assert!(text.contains("flags \"o\"") && text.contains("Valkey's JSON"), "{text}");
-    assert!(user_name(b"user default on nopass ~* +@all -keys").is_some());
+    assert!(!User::parse(b"user default on nopass ~* +@all -keys").unwrap().is_plain_default);
 
-    source.users = Some((0..=MAX_LISTED_USERS).map(|number| number.to_string()).collect());
+    let user = |number: usize| User { name: number.to_string(), ..User::default() };
+    source.users = Some((0..=MAX_LISTED_USERS).map(user).collect());
     assert!(warnings(&source).contains("and 1 more;"));
+    source.users = Some((0..=MAX_USERS).map(user).collect());
+    assert_eq!(source.survey(Plan::default()).users.unwrap().len(), MAX_USERS);
     source.add_replies(&array(&[]), &Reply::Error("NOPERM".to_owned()));
     let text = warnings(&source);
     assert!(text.contains("refuses CONFIG GET") && text.contains("refuses ACL LIST"), "{text}");
