@@ -1,5 +1,6 @@
 //! Shell. `ringkv import`: copies an RDB file or a running Redis into the cluster.
 
+mod finish;
 mod plan;
 
 use std::ffi::OsString;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bulk::{Cluster, KeyPatterns, Progress};
 use clap::Args;
-use import::{Checked, Error, Finish, Options, SourceUrl, Summary};
+use import::{Checked, Error, Options, SourceUrl, Summary};
 use net::ClientTls;
 use serde::Serialize;
 use shard_api::Secret;
@@ -23,7 +24,7 @@ use crate::output::humanize::{count, duration, plural};
 use crate::output::terminal::Terminal;
 use crate::output::transfer_progress::with_progress;
 
-const FINISH_TIMEOUT_SECONDS: u64 = 60;
+const MAX_PAUSE_SECONDS: u64 = 3_600;
 /// The total size of the patterns, which the marker stores.
 const MAX_PATTERN_BYTES: usize = 4_096;
 const LIMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,17 +69,16 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
     /// File with the CAs to trust for a rediss:// source [default: the public CAs]
-    #[arg(long, value_name = "FILE", conflicts_with = "finish")]
+    #[arg(long, value_name = "FILE")]
     source_ca_file: Option<PathBuf>,
     /// File with a client certificate, if the source requires one
-    #[arg(long, value_name = "FILE", conflicts_with = "finish")]
-    #[arg(requires = "source_client_key_file")]
+    #[arg(long, value_name = "FILE", requires = "source_client_key_file")]
     source_client_cert_file: Option<PathBuf>,
     /// File with the key of the client certificate for the source
     #[arg(long, value_name = "FILE", requires = "source_client_cert_file")]
     source_client_key_file: Option<PathBuf>,
     /// Name to expect in the source's certificates [default: the host in its URL]
-    #[arg(long, value_name = "NAME", conflicts_with = "finish")]
+    #[arg(long, value_name = "NAME")]
     source_server_name: Option<String>,
     /// The cluster's limit on the size of a value [default: what it reports, and at least 16 MiB;
     /// with --check, 16 MiB]
@@ -86,10 +86,19 @@ pub(crate) struct ImportArgs {
     max_value_bytes: Option<u32>,
     /// Cut over: wait until the following importer has copied everything, and end it
     #[arg(long, conflicts_with_all = [
-        "source", "check", "follow", "skip_unsupported", "source_password_file", "max_value_bytes",
-        "db", "replace_libraries",
+        "source", "check", "follow", "skip_unsupported", "max_value_bytes", "db",
+        "replace_libraries",
     ])]
     finish: bool,
+    /// With --finish, stop ALL writers of the source at this URL with CLIENT PAUSE WRITE. They go
+    /// on if the cut-over fails
+    #[arg(long, value_name = "URL", requires = "finish", conflicts_with_all = ["source", "abandon"])]
+    pause_source: Option<String>,
+    /// How long the source stays paused after the cut-over; required if the import has --only or
+    /// --db [default: 600]
+    #[arg(long, value_name = "N", requires = "pause_source", conflicts_with_all = ["source", "abandon"])]
+    #[arg(value_parser = Unit::Seconds.within::<u64>(0..=MAX_PAUSE_SECONDS))]
+    pause_seconds: Option<u64>,
     /// Give up an unfinished import whose importer has stopped, and open its databases to clients
     /// with the keys that they have
     #[arg(long, conflicts_with_all = [
@@ -114,6 +123,7 @@ Examples:
   ringkv import dump.rdb
   ringkv import redis://old:6379 --follow    copy a server, and keep up with its changes
   ringkv import --finish                     cut over, once the writers have stopped
+  ringkv import --finish --pause-source redis://old:6379    stop them, and cut over
   ringkv import redis://jobs:6379 --db 0:2   copy only database 0, into database 2
   ringkv import dump.rdb --only 'shop:*'     copy one application's keys
   ringkv import rediss://old:6380 --source-ca-file old-ca.crt
@@ -137,13 +147,19 @@ struct Timed<T> {
     result: T,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_paused_seconds: Option<u64>,
     seconds: f64,
 }
 
 pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let source = args.source.as_deref().map(|source| parse_source(source, args)).transpose()?;
-    let (mut options, progress, started) =
-        (options(args, source.as_ref())?, Progress::new(), Instant::now());
+    let paused = finish::source_to_pause(args)?;
+    let url = match &source {
+        Some(Source::Server(url)) => Some(url),
+        _ => paused.as_ref(),
+    };
+    let (mut options, progress, started) = (options(args, url)?, Progress::new(), Instant::now());
     if let Some(source) = source.as_ref().filter(|_| args.check) {
         let client = args.cluster.url.as_ref().map(|_| ClusterClient::from_options(&args.cluster));
         let cluster = client.transpose()?.map(|client| client.bulk());
@@ -170,6 +186,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         let reported = block_on(async { Ok(value_limit(&probe).await) })?;
         options.limits.string_bytes = options.limits.string_bytes.max(reported.unwrap_or(0));
     }
+    let mut pause_left = None;
     let result = match &source {
         Some(Source::File(path)) => {
             let work = import::import_file(&cluster, path, &options, &progress);
@@ -180,12 +197,25 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
             block_on(with_progress(&progress, Box::pin(work)))?
         }
         None if args.abandon => return abandon(args, &cluster, &progress),
-        None => block_on(finish(args, &cluster, &progress))?,
+        None => {
+            let work = finish::run(args, url, &options, &cluster, &progress);
+            let summary;
+            (summary, pause_left) = block_on(Box::pin(work))?;
+            summary
+        }
     };
     let elapsed = started.elapsed();
     let warnings = progress.reading().warnings;
-    let document = Timed { result: &result, warnings, seconds: elapsed.as_secs_f64() };
+    let document = Timed {
+        result: &result,
+        warnings,
+        source_paused_seconds: pause_left.map(|it| it.as_secs()),
+        seconds: elapsed.as_secs_f64(),
+    };
     Terminal::print_document(args.json, &document, |_| describe(args, &result, elapsed));
+    if let Some(left) = pause_left {
+        warn(&finish::describe_pause(left));
+    }
     warn_of_evictions(result.evicted);
     if let Some(difference) = &result.difference {
         warn(&format!("the cluster is not an exact copy of the source: {difference}"));
@@ -207,22 +237,6 @@ async fn value_limit(cluster: &Cluster) -> Option<usize> {
     let reply = tokio::time::timeout(LIMIT_TIMEOUT, request).await.ok()?.ok()?;
     let resp::Value::Array(Some(pair)) = reply else { return None };
     str::from_utf8(pair.get(1)?.as_bytes()?).ok()?.parse().ok()
-}
-
-async fn finish(
-    args: &ImportArgs,
-    cluster: &Cluster,
-    progress: &Progress,
-) -> Result<Summary, Failure> {
-    let limit = Duration::from_secs(args.timeout_seconds.unwrap_or(FINISH_TIMEOUT_SECONDS));
-    let mut finish = Finish::new(cluster, limit, args.allow_differences);
-    loop {
-        let summary = with_progress(progress, Box::pin(finish.prepare(progress))).await?;
-        // The signal handlers stay installed, so Ctrl-C cannot hide the outcome of this step.
-        if finish.commit().await? {
-            return Ok(summary);
-        }
-    }
 }
 
 fn abandon(args: &ImportArgs, cluster: &Cluster, progress: &Progress) -> Result<(), Failure> {
@@ -264,7 +278,7 @@ fn parse_source<'a>(source: &'a Path, args: &ImportArgs) -> Result<Source<'a>, F
     }
 }
 
-fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Failure> {
+fn options(args: &ImportArgs, source: Option<&SourceUrl>) -> Result<Options, Failure> {
     let password = args.source_password_file.as_deref().map(Secret::read).transpose();
     let mut options = Options {
         password: password.map_err(Failure::unavailable)?,
@@ -297,7 +311,7 @@ fn patterns(only: &[OsString]) -> Result<KeyPatterns, Failure> {
 
 /// The nodes of a Redis Cluster usually announce IP addresses. Their certificate is either a shared
 /// one for the name in the URL, or their own for that address.
-fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<ClientTls>, Failure> {
+fn source_tls(args: &ImportArgs, source: Option<&SourceUrl>) -> Result<Vec<ClientTls>, Failure> {
     let options = TlsOptions {
         ca_file: args.source_ca_file.clone(),
         client_cert_file: args.source_client_cert_file.clone(),
@@ -305,7 +319,7 @@ fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<Clie
         server_name: args.source_server_name.clone(),
     };
     match (source, options.any_given()) {
-        (Some(Source::Server(url)), _) if url.is_tls => {
+        (Some(url), _) if url.is_tls => {
             let name = options.server_name.clone().unwrap_or_else(|| url.host().to_owned());
             Ok(options.load_for("--source-", [Some(name), None])?.into())
         }
@@ -326,7 +340,12 @@ fn report_check(
     let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
     let warnings = progress.reading().warnings;
     let has_warnings = !warnings.is_empty();
-    let document = Timed { result: checked, warnings, seconds: elapsed.as_secs_f64() };
+    let document = Timed {
+        result: checked,
+        warnings,
+        source_paused_seconds: None,
+        seconds: elapsed.as_secs_f64(),
+    };
     Terminal::print_document(args.json, &document, |Timed { result, .. }| {
         let verdict = match unsupported {
             0 if has_warnings => {

@@ -6,6 +6,7 @@ mod databases;
 mod field_ttls;
 mod files;
 mod patterns;
+mod pause;
 mod redis_cluster;
 mod safety;
 mod servers;

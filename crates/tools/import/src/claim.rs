@@ -92,7 +92,12 @@ impl<'a> Claim<'a> {
                 is_empty,
                 has_imported_keys: !cluster.are_empty(imported).await?,
             };
-            let own = Heartbeat { importer, is_following: options.follow, ..Heartbeat::default() };
+            let own = Heartbeat {
+                importer,
+                is_following: options.follow,
+                is_partial: options.is_partial(),
+                ..Heartbeat::default()
+            };
             let admission = target.admit(&source, kind).map_err(|error| match (error, selected) {
                 (Error::NotEmpty, Some((database, key))) => Error::PatternInUse { database, key },
                 (error, _) => error,
@@ -280,6 +285,10 @@ impl<'a> Claim<'a> {
     /// Sets the positions from which a successor learns which keys have changed at the source.
     pub(crate) fn set_checkpoint(&self, positions: Positions) {
         self.heartbeat.lock().checkpoint = positions;
+    }
+
+    pub(crate) fn set_scanned(&self, has_scanned: bool) {
+        self.heartbeat.lock().has_scanned = has_scanned;
     }
 
     async fn update(&self, change: impl FnOnce(&mut Heartbeat)) -> Result<(), Error> {

@@ -301,6 +301,32 @@ pub enum Error {
          up, and run this command again, with a higher --timeout-seconds for a large cluster"
     )]
     FinishTimeout(String),
+    /// The server at this address is not one whose writes the importer copies.
+    #[error(
+        "{0} is not a primary of the source that the importer follows, so nothing was paused; give \
+         --pause-source that source or, if it is a replica, its primary"
+    )]
+    NotTheSource(String),
+    /// A partial import needs an explicit time for which the source stays paused.
+    #[error(
+        "the import covers only a part of the source, but a pause stops all its writers, so nothing \
+         was paused; stop only this application's writers and leave out --pause-source, or say \
+         with --pause-seconds how long the others may wait after the cut-over"
+    )]
+    PauseStopsOthers,
+    /// The source has answered CLIENT PAUSE or CLIENT UNPAUSE with this error.
+    #[error(
+        "the source refuses to pause or unpause its clients: {}; that needs Redis 6.2 or later, and \
+         the permissions +client|pause +client|unpause",
+        .0.escape_debug()
+    )]
+    PauseRefused(String),
+    /// The pause has ended before it was renewed.
+    #[error(
+        "the import has not finished, and goes on, because the pause of the source could not be \
+         renewed in time; run this command again"
+    )]
+    PauseLapsed,
     /// The cluster did not confirm the last step of a cut-over.
     #[error(
         "the import may or may not have finished; keep the writers stopped, and run this command \

@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 use crate::claim::reopen;
 use crate::error::Error;
 use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
+use crate::pause::Pause;
 use crate::summary::Summary;
 
 /// A cut-over. Call [`Self::prepare`] and then [`Self::commit`], until that returns `true`.
-#[derive(Debug)]
+/// Whatever the outcome, call [`Self::end_pause`] last.
 pub struct Finish<'a> {
     cluster: &'a Cluster,
     started: Instant,
@@ -24,11 +25,20 @@ pub struct Finish<'a> {
     earlier_attempt: Option<u64>,
     /// The import's marker, as it was read last.
     marker: Option<Marker>,
+    pause: Option<Pause>,
+    /// `None` while that is unknown.
+    has_ended: Option<bool>,
 }
 
 impl<'a> Finish<'a> {
-    /// Starts a cut-over that fails after `limit`.
-    pub fn new(cluster: &'a Cluster, limit: Duration, allow_differences: bool) -> Self {
+    /// Starts a cut-over that fails after `limit`. A `pause` starts once the importer has scanned
+    /// the source.
+    pub fn new(
+        cluster: &'a Cluster,
+        limit: Duration,
+        allow_differences: bool,
+        pause: Option<Pause>,
+    ) -> Self {
         Self {
             cluster,
             started: Instant::now(),
@@ -36,6 +46,8 @@ impl<'a> Finish<'a> {
             allow_differences,
             earlier_attempt: None,
             marker: None,
+            pause,
+            has_ended: Some(false),
         }
     }
 
@@ -58,6 +70,12 @@ impl<'a> Finish<'a> {
                 let last = heartbeat::read(self.cluster).await?.map(|stored| stored.heartbeat);
                 // An import that did not follow its source says nothing about later writes.
                 let last = last.filter(|last| last.is_following).ok_or(Error::NoImporter(None))?;
+                self.has_ended = Some(true);
+                // The importer of the next application may have failed to start.
+                if let (Some(marker), None) = (&self.marker, self.earlier_attempt) {
+                    let source = marker.source.replace(char::is_control, " ");
+                    progress.warn(format!("the cluster's last import is that of {source}"));
+                }
                 return Ok(Summary {
                     already_finished: self.earlier_attempt.is_none(),
                     ..last.summary
@@ -65,12 +83,29 @@ impl<'a> Finish<'a> {
             }
             progress.set_note(stored.heartbeat.note.clone());
             let liveness = observer.observe(Some(&stored));
+            let is_ready = liveness == Liveness::Alive && stored.heartbeat.has_scanned;
+            match &mut self.pause {
+                Some(pause) if pause.is_on() => pause.renew().await?,
+                Some(pause) if is_ready && stored.heartbeat.is_following => {
+                    pause.start(&stored.heartbeat, progress).await?;
+                    // Only an attempt that begins after the pause counts.
+                    self.earlier_attempt = None;
+                    continue;
+                }
+                _ => {}
+            }
+            let may_request = self.pause.as_ref().is_none_or(Pause::is_on);
             let is_requested = state == Some(MarkerState::FinishRequested);
             match self.outcome(stored.heartbeat, liveness) {
-                Some(Ok(summary)) if is_requested => return Ok(summary),
+                Some(Ok(summary)) if is_requested && may_request => {
+                    if let Some(pause) = &mut self.pause {
+                        pause.hold().await?;
+                    }
+                    return Ok(summary);
+                }
                 // The withdrawal fails if the import has finished after all.
                 Some(Err(error)) if self.change(MarkerState::Running).await? => return Err(error),
-                None if !is_requested => {
+                None if !is_requested && may_request => {
                     self.change(MarkerState::FinishRequested).await?;
                 }
                 _ => {}
@@ -84,12 +119,28 @@ impl<'a> Finish<'a> {
     ///
     /// # Errors
     /// The cluster did not answer, so that the import may or may not have ended.
-    pub async fn commit(&self) -> Result<bool, Error> {
+    pub async fn commit(&mut self) -> Result<bool, Error> {
+        self.has_ended = None;
         let has_ended = self.change(MarkerState::Finished).await.map_err(Error::FinishUnknown)?;
+        self.has_ended = Some(has_ended);
         if has_ended {
             reopen(self.cluster).await.map_err(Error::FinishUnknown)?;
         }
         Ok(has_ended)
+    }
+
+    /// Lets the source's writers go on, unless the import may have ended, because their writes would
+    /// then be lost. Returns how long they stay paused, if this has paused them.
+    ///
+    /// # Errors
+    /// The source did not confirm the end of the pause, which then runs out by itself.
+    pub async fn end_pause(&mut self) -> Result<Option<Duration>, Error> {
+        let Some(pause) = &mut self.pause else { return Ok(None) };
+        let was_on = pause.is_on();
+        if self.has_ended.is_some_and(|has_ended| !has_ended || pause.ends_with_cut_over()) {
+            pause.release().await?;
+        }
+        Ok(was_on.then(|| pause.time_left()))
     }
 
     /// The summary of an acceptable offer, the reason to give up, or `None` to keep waiting.

@@ -29,6 +29,10 @@ pub(crate) struct Heartbeat {
     /// A random ID of the importer's process.
     pub(crate) importer: u64,
     pub(crate) is_following: bool,
+    /// Whether the source may have keys that the import leaves out.
+    pub(crate) is_partial: bool,
+    /// Whether no scan is outstanding, so that a cut-over would not take long.
+    pub(crate) has_scanned: bool,
     /// Whether the marker is still that of an earlier import or restore.
     pub(crate) is_starting: bool,
     pub(crate) has_exited: bool,

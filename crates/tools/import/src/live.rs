@@ -186,6 +186,7 @@ impl<'a> Importer<'a> {
         self.plan().await?;
         self.check_new_databases().await?;
         let is_scanning = self.scans.current().is_some();
+        self.claim.set_scanned(!is_scanning);
         self.show_progress(n_waiting);
         self.copy_changed_keys().await?;
         self.scan_one_page().await?;

@@ -155,7 +155,7 @@ async fn require_matches(source: &mut Source, progress: &Progress) -> Result<(),
     unmatched.report(progress)
 }
 
-async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
+pub(crate) async fn connect(url: &SourceUrl, options: &Options) -> Result<Source, Error> {
     let (user, password) = (url.user.clone(), options.password.clone());
     let settings = Settings {
         user,

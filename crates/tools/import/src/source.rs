@@ -280,7 +280,7 @@ impl Source {
         }
     }
 
-    fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         self.status.servers.iter().map(|server| server.address.clone()).collect()
     }
 
@@ -291,7 +291,7 @@ impl Source {
         }
     }
 
-    async fn server(&mut self, address: &str) -> Result<&mut Connection, Error> {
+    pub(crate) async fn server(&mut self, address: &str) -> Result<&mut Connection, Error> {
         Ok(match self.connections.entry(address.to_owned()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),

@@ -26,7 +26,7 @@ const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// The end of the last command whose effects are in the dirty set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    replication_id: String,
+    pub(crate) replication_id: String,
     pub(crate) offset: u64,
     database: Option<u32>,
 }
