@@ -92,11 +92,13 @@ pub(crate) struct ImportArgs {
     finish: bool,
     /// With --finish, stop ALL writers of the source at this URL with CLIENT PAUSE WRITE. They go
     /// on if the cut-over fails
-    #[arg(long, value_name = "URL", requires = "finish", conflicts_with_all = ["source", "abandon"])]
+    #[arg(long, value_name = "URL", requires = "finish")]
+    #[arg(conflicts_with_all = ["source", "abandon"])]
     pause_source: Option<String>,
     /// How long the source stays paused after the cut-over; required if the import has --only or
     /// --db [default: 600]
-    #[arg(long, value_name = "N", requires = "pause_source", conflicts_with_all = ["source", "abandon"])]
+    #[arg(long, value_name = "N", requires = "pause_source")]
+    #[arg(conflicts_with_all = ["source", "abandon"])]
     #[arg(value_parser = Unit::Seconds.within::<u64>(0..=MAX_PAUSE_SECONDS))]
     pause_seconds: Option<u64>,
     /// Give up an unfinished import whose importer has stopped, and open its databases to clients
@@ -216,6 +218,11 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     if let Some(left) = pause_left {
         warn(&finish::describe_pause(left));
     }
+    warn_of_result(args, &result);
+    Ok(())
+}
+
+fn warn_of_result(args: &ImportArgs, result: &Summary) {
     warn_of_evictions(result.evicted);
     if let Some(difference) = &result.difference {
         warn(&format!("the cluster is not an exact copy of the source: {difference}"));
@@ -228,7 +235,6 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     if result.already_finished && args.finish {
         warn("writes that the source has had since that cut-over are not in the cluster");
     }
-    Ok(())
 }
 
 /// The cluster's limit on a value. If it does not answer, the import itself reports why.
@@ -303,7 +309,7 @@ fn options(args: &ImportArgs, source: Option<&SourceUrl>) -> Result<Options, Fai
 fn patterns(only: &[OsString]) -> Result<KeyPatterns, Failure> {
     if only.iter().map(|it| it.len()).sum::<usize>() > MAX_PATTERN_BYTES {
         return Err(Failure::usage(format!(
-            "--only: the patterns have more than {MAX_PATTERN_BYTES} bytes; use fewer, with wildcards"
+            "--only: the patterns have more than {MAX_PATTERN_BYTES} bytes; use wildcards"
         )));
     }
     Ok(KeyPatterns::new(only.iter().cloned().map(OsString::into_encoded_bytes)))

@@ -63,8 +63,8 @@ pub(super) fn describe_pause(left: Duration) -> String {
         return "the source accepts writes again, and they are no longer copied".to_owned();
     }
     format!(
-        "all writers of the source stay paused for {}; before that ends, disconnect those that have \
-         moved, or the source will accept their waiting writes; CLIENT UNPAUSE ends it earlier",
+        "all writers of the source stay paused for {}; before that ends, disconnect those that \
+         have moved, or the source will accept their waiting writes; CLIENT UNPAUSE ends it",
         duration(left)
     )
 }

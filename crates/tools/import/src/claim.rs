@@ -79,30 +79,15 @@ impl<'a> Claim<'a> {
                 _ => {}
             }
             let Heartbeat { databases, checkpoint, .. } = previous.cloned().unwrap_or_default();
-            let imported = databases.iter().filter_map(|it| u8::try_from(*it).ok()).collect();
-            let targets = options.databases.targets();
-            let (is_empty, selected) = if options.only.is_all() {
-                (cluster.are_empty(targets).await?, None)
-            } else {
-                let found = Box::pin(compare::find_key(cluster, targets, &options.only)).await?;
-                (found.is_none(), found)
-            };
-            let target = Target {
-                marker: cluster.marker().await?,
-                is_empty,
-                has_imported_keys: !cluster.are_empty(imported).await?,
-            };
+            let (found, admission) =
+                Box::pin(admit(cluster, &source, kind, options, &databases)).await?;
             let own = Heartbeat {
                 importer,
                 is_following: options.follow,
                 is_partial: options.is_partial(),
                 ..Heartbeat::default()
             };
-            let admission = target.admit(&source, kind).map_err(|error| match (error, selected) {
-                (Error::NotEmpty, Some((database, key))) => Error::PatternInUse { database, key },
-                (error, _) => error,
-            });
-            let own = match admission? {
+            let own = match admission {
                 Admission::AlreadyFinished => return Ok(reopen(cluster).await.map(|()| None)?),
                 Admission::Start => Heartbeat { is_starting: true, ..own },
                 Admission::Resume => Heartbeat { databases, checkpoint, ..own },
@@ -115,9 +100,11 @@ impl<'a> Claim<'a> {
                     closure: Closure::new(purpose, &source),
                     may_close: options.only.is_all(),
                     source,
-                    found: target.marker,
+                    found,
                     closed_at_start: match kind {
-                        Kind::Server { .. } if !options.databases.is_all() => targets,
+                        Kind::Server { .. } if !options.databases.is_all() => {
+                            options.databases.targets()
+                        }
                         _ => DatabaseSet::EMPTY,
                     },
                     closed: Mutex::default(),
@@ -311,6 +298,30 @@ impl<'a> Claim<'a> {
 
     fn marker(&self, state: MarkerState) -> Marker {
         Marker { operation: Operation::Import, source: self.source.clone(), state }
+    }
+}
+
+/// Decides whether `source` may be imported, if the last import has `written` to these databases.
+/// Also returns the marker on which that rests.
+async fn admit(
+    cluster: &Cluster,
+    source: &str,
+    kind: Kind,
+    options: &Options,
+    written: &BTreeSet<u32>,
+) -> Result<(Option<Marker>, Admission), Error> {
+    let (marker, targets) = (cluster.marker().await?, options.databases.targets());
+    let (is_empty, selected) = if options.only.is_all() {
+        (cluster.are_empty(targets).await?, None)
+    } else {
+        let found = compare::find_key(cluster, targets, &options.only).await?;
+        (found.is_none(), found)
+    };
+    let has_imported_keys = !cluster.are_empty(to_set(written.iter().copied())).await?;
+    let target = Target { marker, is_empty, has_imported_keys };
+    match (target.admit(source, kind), selected) {
+        (Err(Error::NotEmpty), Some((database, key))) => Err(Error::PatternInUse { database, key }),
+        (admission, _) => Ok((target.marker, admission?)),
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum Depth {
     Elements,
 }
 
-/// Returns the selected keys of one page of the cluster, and the cursor of the next page if there is one.
+/// Returns the selected keys of one page of the cluster, and the cursor of the next page, if any.
 pub(crate) async fn scan(
     cluster: &Cluster,
     database: u32,

@@ -309,15 +309,15 @@ pub enum Error {
     NotTheSource(String),
     /// A partial import needs an explicit time for which the source stays paused.
     #[error(
-        "the import covers only a part of the source, but a pause stops all its writers, so nothing \
-         was paused; stop only this application's writers and leave out --pause-source, or say \
-         with --pause-seconds how long the others may wait after the cut-over"
+        "the import covers only a part of the source, but a pause stops all its writers, so \
+         nothing was paused; stop only this application's writers and leave out --pause-source, or \
+         say with --pause-seconds how long the others may wait after the cut-over"
     )]
     PauseStopsOthers,
     /// The source has answered CLIENT PAUSE or CLIENT UNPAUSE with this error.
     #[error(
-        "the source refuses to pause or unpause its clients: {}; that needs Redis 6.2 or later, and \
-         the permissions +client|pause +client|unpause",
+        "the source refuses to pause or unpause its clients: {}; that needs Redis 6.2 or later, \
+         and the permissions +client|pause +client|unpause",
         .0.escape_debug()
     )]
     PauseRefused(String),

@@ -12,7 +12,7 @@ use bulk::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rdb::{Entry, Item, Limits, Part, Reader, SkipReason, Skipped, Value};
+use rdb::{Item, Limits, Part, Reader};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,8 +25,8 @@ use crate::document;
 use crate::error::Error;
 use crate::libraries::refusal;
 use crate::options::Options;
-use crate::selection::Unmatched;
-use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
+use crate::selection::Filter;
+use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database};
 use crate::survey::Prefixes;
 use crate::unsupported::SkipList;
 
@@ -174,7 +174,6 @@ struct Pass {
     contents: Contents,
     libraries: Libraries,
     prefixes: Prefixes,
-    /// Whether the selected databases have a JSON document, even one that `--only` leaves out.
     has_documents: bool,
 }
 
@@ -246,16 +245,7 @@ impl Input {
         let mut contents = Contents::new(self.start_ms);
         let mut libraries = Libraries::default();
         let mut hash_expiries = HashExpiries::default();
-        let (mut unmatched, mut has_documents) = (Unmatched::new(&self.only), false);
-        let by_start = KeyPatterns::new(self.only.scan_pattern());
-        let (mut prefixes, mut collection_bytes) = (Prefixes::default(), 0);
-        let mut count = |entry: &Entry, n_bytes| {
-            if let Some(source) =
-                self.databases.source(entry.database).filter(|_| self.counts_prefixes)
-            {
-                prefixes.add(source, &entry.key, n_bytes);
-            }
-        };
+        let mut filter = Filter::new(&self.databases, &self.only, self.counts_prefixes);
         let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
             let is_whole =
@@ -268,41 +258,19 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
-            if let Some((database, key)) = key_of(&item) {
-                if self.databases.target(database).is_none() {
-                    continue;
-                }
-                has_documents |=
-                    matches!(&item, Item::Entry(entry) if matches!(entry.value, Value::Json(_)));
-                // Only the start of an oversized key is known.
-                let is_cut = matches!(
-                    item,
-                    Item::Skipped(Skipped { reason: SkipReason::KeyTooLarge { .. }, .. })
-                );
-                let only = if is_cut { &by_start } else { &self.only };
-                if !only.matches(key)? {
-                    continue;
-                }
-                unmatched.add(key);
-            }
-            let Some(mut item) = self.admit(item, &mut list, &mut keys)? else { continue };
+            let item = self.admit(item, &mut filter, &mut list, &mut keys)?;
+            let Some(mut item) = item else { continue };
             hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {
                 Item::Entry(entry) if has_database(entry.database) => {
                     keys += 1;
                     batch_bytes += entry.value.n_bytes() as u64;
-                    count(&entry, entry.value.n_bytes());
                     contents.add(&entry);
                     batch.push(Write::Insert(entry));
                 }
                 Item::Part(part) if has_database(part.entry.database) => {
                     keys += u64::from(part.is_last);
                     batch_bytes += part.entry.value.n_bytes() as u64;
-                    let before = if part.offset == 0 { 0 } else { collection_bytes };
-                    collection_bytes = part.entry.value.n_bytes().saturating_add(before);
-                    if part.is_last {
-                        count(&part.entry, collection_bytes);
-                    }
                     contents.add_part(&part);
                     batch.push(Write::Part { part, nonce, on_conflict: OnConflict::Keep });
                 }
@@ -329,20 +297,23 @@ impl Input {
         list.flush()?;
         warn_if_newer(&reader, &self.progress);
         drop(reader);
-        unmatched.report(&self.progress)?;
-        io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
-        let (length, crc) = (self.length, metered.crc.finalize());
-        let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
+        filter.unmatched.report(&self.progress)?;
+        let identity = metered.into_identity().map_err(failed)?;
+        let Filter { prefixes, has_documents, .. } = filter;
         Ok(Pass { identity, keys, list, contents, libraries, prefixes, has_documents })
     }
 
-    /// Normalizes and renumbers a selected item. Counts and reports a key that is not supported.
+    /// Selects, normalizes and renumbers an item. Counts and reports a key that is not supported.
     fn admit(
         &self,
         item: Item,
+        filter: &mut Filter<'_>,
         list: &mut SkipList,
         n_keys: &mut u64,
     ) -> Result<Option<Item>, Error> {
+        if !filter.selects(&item)? {
+            return Ok(None);
+        }
         let unsupported = match document::normalize_item(item, self.limits.string_bytes) {
             Ok(item) => return Ok(self.renumber(item)),
             Err(unsupported) => unsupported,
@@ -360,19 +331,19 @@ impl Input {
     }
 }
 
-/// The database and the name of an item that is a key, or a part of one.
-fn key_of(item: &Item) -> Option<(u32, &Bytes)> {
-    match item {
-        Item::Entry(entry) | Item::Part(Part { entry, .. }) => Some((entry.database, &entry.key)),
-        Item::Skipped(it) => is_key(&it.reason).then_some((it.database, &it.key)),
-        Item::Script(_) | Item::Library(_) => None,
-    }
-}
-
 /// Reads the file, reports progress, and computes its CRC.
 struct Metered<'a> {
     input: &'a Input,
     crc: crc32fast::Hasher,
+}
+
+impl Metered<'_> {
+    /// Reads the rest of the file, and describes all of it.
+    fn into_identity(mut self) -> io::Result<String> {
+        io::copy(&mut self, &mut io::sink())?;
+        let (length, crc) = (self.input.length, self.crc.finalize());
+        Ok(format!("a file of {length} bytes with CRC-32 {crc:08x}"))
+    }
 }
 
 impl Read for Metered<'_> {

@@ -129,8 +129,8 @@ impl<'a> Finish<'a> {
         Ok(has_ended)
     }
 
-    /// Lets the source's writers go on, unless the import may have ended, because their writes would
-    /// then be lost. Returns how long they stay paused, if this has paused them.
+    /// Lets the source's writers go on, unless the import may have ended, because their writes
+    /// would then be lost. Returns how long they stay paused, if this has paused them.
     ///
     /// # Errors
     /// The source did not confirm the end of the pause, which then runs out by itself.

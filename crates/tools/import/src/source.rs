@@ -178,7 +178,7 @@ impl Source {
         Ok(usage)
     }
 
-    /// Returns the selected keys of one page of a server, and the cursor of the next page if there is one.
+    /// Returns the selected keys of one page of a server, and the cursor of the next page, if any.
     pub(crate) async fn scan(
         &mut self,
         address: &str,
