@@ -3,6 +3,7 @@
 mod checks;
 mod collections;
 mod databases;
+mod example;
 mod field_ttls;
 mod files;
 mod patterns;
