@@ -377,6 +377,8 @@ impl Ledger {
         self.trim_journal(now);
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
+            // Replies hold users' values, so a sweep waits only one interval for another batch.
+            self.needs_commit |= self.is_sweep_due && self.slots.has_stale();
             self.is_sweep_due = true;
         }
     }

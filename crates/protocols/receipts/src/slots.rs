@@ -85,6 +85,11 @@ impl Slots {
         }
     }
 
+    /// Whether a free slot still has its last value on disk.
+    pub(crate) fn has_stale(&self) -> bool {
+        self.slots.iter().any(|slot| matches!(slot, Slot::Stale))
+    }
+
     /// Deletes the free slots at the end, and empties the others.
     pub fn sweep(&mut self, changes: &mut Vec<SlotChange>) {
         while self.slots.pop_if(|slot| !matches!(slot, Slot::Used { .. })).is_some() {

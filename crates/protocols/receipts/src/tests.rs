@@ -165,6 +165,21 @@ fn a_closed_session_is_forgotten_after_its_retention() {
 }
 
 #[test]
+fn a_quiet_shard_erases_the_replies_that_it_no_longer_needs() {
+    let mut shard = Shard::new();
+    shard.write(1);
+    shard.commit();
+    shard.ledger.acknowledge(ID, 2);
+    let needs_commit = |n_intervals| {
+        shard.ledger.expire(SWEEP_INTERVAL * n_intervals);
+        let needs_commit = shard.ledger.needs_commit();
+        needs_commit.then(|| shard.commit()).is_some()
+    };
+    assert_eq!([0, 1, 2, 3].map(needs_commit), [false, true, false, false]);
+    assert_eq!(shard.disk.len(), 1);
+}
+
+#[test]
 fn the_number_of_closed_sessions_is_limited() {
     let mut shard = Shard::new();
     shard.ledger.disconnect(ID.0);
