@@ -27,7 +27,8 @@ const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 /// The pass over all collections waits for one write for this many of them, beyond the first
-/// [`FEW_COLLECTIONS`]. It waits no longer than [`MAX_PASS_DELAY`], and not on a full disk.
+/// [`FEW_COLLECTIONS`]. It waits no longer than [`MAX_PASS_DELAY`] or the store's interval for
+/// leftovers, and not on a full disk.
 const COLLECTIONS_PER_WRITE: u64 = 4;
 const FEW_COLLECTIONS: u64 = 4_096;
 const MAX_PASS_DELAY: Duration = Duration::from_secs(24 * 3_600);
@@ -71,10 +72,10 @@ struct CleanPass {
 }
 
 impl CleanPass {
-    fn is_outdated(self, n_writes: u64, is_disk_full: bool) -> bool {
+    fn is_outdated(self, n_writes: u64, is_disk_full: bool, max_delay: Duration) -> bool {
         let n_new_writes = n_writes - self.n_writes;
         let is_paid_for = self.n_entries <= FEW_COLLECTIONS + n_new_writes * COLLECTIONS_PER_WRITE;
-        n_new_writes > 0 && (is_paid_for || is_disk_full || self.at.elapsed() >= MAX_PASS_DELAY)
+        n_new_writes > 0 && (is_paid_for || is_disk_full || self.at.elapsed() >= max_delay)
     }
 }
 
@@ -82,11 +83,14 @@ impl Collector {
     /// Runs until the drain signal. While nothing changes, it reads nothing.
     pub(crate) async fn run(mut self) -> Option<()> {
         let mut clean: Option<CleanPass> = None;
+        let max_delay = MAX_PASS_DELAY.min(self.store.leftover_interval());
         loop {
             self.pause(PASS_PAUSE).await?;
             let n_writes = self.store.write_counts().total();
             let is_due = self.owned.has_changed().ok()?
-                || clean.is_none_or(|it| it.is_outdated(n_writes, self.store.is_disk_full()));
+                || clean.is_none_or(|it| {
+                    it.is_outdated(n_writes, self.store.is_disk_full(), max_delay)
+                });
             if is_due && !planted::is(Bug::KeepGarbagePages) {
                 let n_entries = self.pass().await?;
                 clean = n_entries.map(|n_entries| CleanPass {
@@ -207,11 +211,13 @@ mod tests {
     #[test]
     fn the_writes_between_two_passes_grow_with_the_number_of_collections() {
         let pass = |n_entries| CleanPass { n_writes: 0, n_entries, at: Instant::now() };
-        assert!(pass(FEW_COLLECTIONS).is_outdated(1, false) && !pass(0).is_outdated(0, true));
-        assert!(
-            pass(100_000).is_outdated(25_000, false) && !pass(1_000_000).is_outdated(25_000, false)
-        );
-        assert!(pass(1_000_000).is_outdated(1, true));
+        let is_outdated = |n_entries, n_writes, is_disk_full| {
+            pass(n_entries).is_outdated(n_writes, is_disk_full, MAX_PASS_DELAY)
+        };
+        assert!(is_outdated(FEW_COLLECTIONS, 1, false) && !is_outdated(0, 0, true));
+        assert!(is_outdated(100_000, 25_000, false) && !is_outdated(1_000_000, 25_000, false));
+        assert!(is_outdated(1_000_000, 1, true));
+        assert!(pass(1_000_000).is_outdated(1, false, Duration::ZERO));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ring::RangeSet;
 use shard_api::view::Replication;
+use shell::clock::{Clock as _, SystemClock};
 use shell::drain::{Drain, DrainToken};
 use store::{HybridClock, Pruner, Store};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -34,6 +35,8 @@ const STALE_CHECK_PAUSE_FACTOR: u32 = 500;
 /// A check waits for one write for this many keys with a TTL, beyond the first [`FEW_KEYS`].
 const KEYS_PER_WRITE: u64 = 8;
 const FEW_KEYS: u64 = 100_000;
+/// The longest time between two checks whether the periodic pruning is due.
+const MAX_PRUNE_CHECK_PAUSE: Duration = Duration::from_secs(60);
 /// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples of the statistics. Each changed sample is sent to every router.
@@ -62,6 +65,7 @@ pub(crate) fn start(
     };
     shell::task::spawn(counting.run(drain.token()));
     shell::task::spawn(prune_when_stale(store.clone(), counted, drain.token()));
+    shell::task::spawn(prune_periodically(store.clone(), drain.token()));
     shell::task::spawn(report_abandoned(store.clone(), requests.clone(), drain.token()));
     for source in [Source::GarbageLists, Source::AllCollections] {
         let collector = Collector {
@@ -201,6 +205,30 @@ async fn prune_when_stale(
         }
         if !sleep_unless_draining(&drain, pause).await {
             return;
+        }
+    }
+}
+
+/// Drops the stale index entries that are not due soon, however few they are. They hold the names
+/// of deleted keys. Without writes, there are no new ones.
+async fn prune_periodically(store: Store, drain: DrainToken) {
+    let mut n_pruned_writes = None;
+    let pause = MAX_PRUNE_CHECK_PAUSE.min(store.leftover_interval());
+    while sleep_unless_draining(&drain, pause).await {
+        let n_writes = Some(store.write_counts().total());
+        if n_writes == n_pruned_writes {
+            continue;
+        }
+        let (store, now_ms) = (store.clone(), SystemClock::new().unix_ms());
+        match shell::blocking::run(move || Pruner::periodic(store, now_ms)).await {
+            Ok(Ok(Some(pruner))) => {
+                // A pass that an earlier process has started may have missed the latest writes.
+                n_pruned_writes = n_writes.filter(|_| pruner.started_ms() == Some(now_ms));
+                prune(pruner, PRUNE_PAUSE_FACTOR, &drain).await;
+            }
+            Ok(Ok(None)) => {}
+            Ok(Err(error)) => error.log_or_exit("cannot prune the expiry index"),
+            Err(_) => return,
         }
     }
 }

@@ -238,7 +238,8 @@ fn metrics_address(args: &NodeArgs) -> Result<Option<SocketAddr>, Failure> {
 
 fn config(args: NodeArgs) -> Config {
     let SharedOptions { max_value_bytes, max_clients_bytes, max_script_ms } = args.shared;
-    let HostOptions { cache_bytes, disk_reserve_bytes, eviction_bytes, lease_ms } = args.options;
+    let HostOptions { cache_bytes, disk_reserve_bytes, eviction_bytes, purge_within, lease_ms } =
+        args.options;
     let addresses = Addresses {
         resp: args.resp,
         http: args.http,
@@ -272,6 +273,7 @@ fn config(args: NodeArgs) -> Config {
         store: StoreConfig {
             durability: args.durability.into(),
             disk_reserve_bytes: disk_reserve_bytes.unwrap_or(defaults.store.disk_reserve_bytes),
+            purge_within: purge_within.map_or(defaults.store.purge_within, Duration::from_secs),
             ..defaults.store
         },
         script_time_max: max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),

@@ -22,9 +22,8 @@ fn heading_of(long: &str) -> Option<&'static str> {
         "announce" | "sentinel-names" | "discovery" => "Redis Cluster and Sentinel clients",
         "tls-dir" | "no-tls" | "internal-tls-dir" | "password-file" | "no-password"
         | "users-file" | "no-users" | "token-file" => "Security",
-        "durability" | "cache-bytes" | "disk-reserve-bytes" | "eviction" | "eviction-bytes" => {
-            "Storage and eviction"
-        }
+        "durability" | "cache-bytes" | "disk-reserve-bytes" | "eviction" | "eviction-bytes"
+        | "purge-within" => "Storage and eviction",
         "placement" | "virtual-nodes" | "colocate-db" | "no-colocate-db" => "Key placement",
         "max-bytes-per-second"
         | "auto-balance"

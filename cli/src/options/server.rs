@@ -54,6 +54,11 @@ pub(crate) struct HostOptions {
     #[arg(long, value_name = "BYTES", value_parser = size::eviction_limit)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eviction_bytes: Option<u64>,
+    /// Time within which deleted and overwritten data leaves a shard's files; a shard may rewrite
+    /// its files twice in that time [default: 7d]
+    #[arg(long, value_name = "SECONDS", value_parser = Unit::Seconds.at_least::<u64>(1))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) purge_within: Option<u64>,
     /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
     /// replaced [default: 400]
     #[arg(long, value_name = "MS")]

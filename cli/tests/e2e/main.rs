@@ -14,6 +14,7 @@ mod command_line;
 mod crashes;
 mod data_directories;
 mod data_loss;
+mod deleted_data;
 mod eviction;
 mod formats;
 mod full_disk;

@@ -32,6 +32,8 @@ pub struct StoreConfig {
     /// Whether to reclaim that space before the volume is full. A store that evicts needs this,
     /// because its writes never stop to let compaction catch up.
     pub reclaims_early: bool,
+    /// The time within which deleted and overwritten data leaves the store's files.
+    pub purge_within: Duration,
 }
 
 impl StoreConfig {
@@ -47,6 +49,7 @@ impl StoreConfig {
             disk_reserve_bytes: 64 << 20,
             garbage_interval: Duration::from_secs(10),
             reclaims_early: false,
+            purge_within: Duration::from_hours(7 * 24),
         }
     }
 }

@@ -15,6 +15,7 @@ mod log_limit;
 mod log_reader;
 mod migrator;
 mod pace;
+mod purger;
 mod replica;
 mod retention;
 mod scrubber;

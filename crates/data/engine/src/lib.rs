@@ -29,6 +29,7 @@ mod merge;
 mod pacing;
 mod packing;
 mod position;
+mod purge;
 mod read;
 mod replica;
 mod reserve;

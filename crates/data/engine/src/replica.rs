@@ -63,6 +63,12 @@ pub trait ReplicaEngine: Engine {
     /// Returns the number from which on no WAL file has been deleted.
     fn first_intact_wal(&self) -> u64;
 
+    /// Returns the number before which WAL files should be released, because of
+    /// [`StoreConfig::purge_within`]. The engine does not hold them either.
+    fn first_unexpired_wal(&self) -> u64 {
+        0
+    }
+
     /// Returns how long writes must at least take to fill a memtable, for this engine to keep up.
     fn min_fill_time(&self) -> Duration {
         Duration::ZERO

@@ -9,6 +9,8 @@ mod estimate;
 mod flush;
 mod migrate;
 mod open;
+mod purge;
+mod replace;
 mod rewrite;
 mod sweep;
 mod verify;
@@ -22,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, SequenceNumberCounter, TableId};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use super::checkpoint::Checkpoint;
 use super::format::Generation;
@@ -35,6 +37,7 @@ use super::{ColumnFamily, ReadMode, Summary};
 use crate::StoreError;
 pub(super) use compress::CompressionPass;
 use estimate::Samples;
+pub(super) use purge::Purged;
 pub(super) use rewrite::ReclaimPass;
 pub(super) use sweep::Swept;
 pub(super) use verify::Verifier;
@@ -193,7 +196,31 @@ impl Tables {
     ) -> Result<T, StoreError> {
         let _exclusive = self.writing.write();
         let first = self.next_table_ids();
-        let compacted = compact();
+        self.clean_up_after(tree, first, compact())
+    }
+
+    /// Like [`Tables::compact_exclusively`], but flushes continue until `write` has returned. The
+    /// lock is held throughout, or a failed flush could delete the new SSTs as orphans.
+    fn write_then_install<T>(
+        &self,
+        tree: &Tree,
+        write: impl FnOnce() -> lsm_tree::Result<T>,
+        install: impl FnOnce(T) -> lsm_tree::Result<()>,
+    ) -> Result<(), StoreError> {
+        let shared = self.writing.upgradable_read();
+        let first = self.next_table_ids();
+        let written = write();
+        let _exclusive = RwLockUpgradableReadGuard::upgrade(shared);
+        self.clean_up_after(tree, first, written.and_then(install))
+    }
+
+    /// Deletes the unused SSTs from the IDs `first` on. No other thread may be writing SSTs.
+    fn clean_up_after<T>(
+        &self,
+        tree: &Tree,
+        first: Vec<TableId>,
+        compacted: lsm_tree::Result<T>,
+    ) -> Result<T, StoreError> {
         if let Err(error) = &compacted {
             self.check_manifests(error)?;
         }

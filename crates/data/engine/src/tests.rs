@@ -8,6 +8,7 @@ mod frame;
 mod large;
 mod merge;
 mod model;
+mod purge;
 mod recovery;
 mod snapshot;
 mod space;

@@ -52,6 +52,7 @@ pub struct Pipeline {
     pub(super) records: Records,
     lease: Option<Arc<Lease>>,
     durability: Durability,
+    leftover_interval: Duration,
     disk: DiskWatch,
     write_counts: WriteCounts,
     on_failure: OnFailure,
@@ -81,6 +82,7 @@ impl Pipeline {
             lease: engine.lease().cloned(),
             engine,
             durability: config.durability,
+            leftover_interval: config.leftover_interval(),
             disk: DiskWatch::new(config.disk_reserve_bytes),
             write_counts: WriteCounts::new(),
             on_failure,
@@ -99,6 +101,11 @@ impl Pipeline {
     #[inline]
     pub const fn durability(&self) -> Durability {
         self.durability
+    }
+
+    /// See [`StoreConfig::leftover_interval`].
+    pub const fn leftover_interval(&self) -> Duration {
+        self.leftover_interval
     }
 
     /// Returns the last released batch, which is the last one whose writes may be acknowledged.

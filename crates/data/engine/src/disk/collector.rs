@@ -19,7 +19,7 @@ use crate::{ColumnFamily, RANDOM_READ_BYTES, StoreError};
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
-const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
+pub(super) const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
 /// collect at the same time, and must not fill the volume between them.
 pub(super) const FREE_SPACE_SHARES: u64 = 12;
@@ -164,12 +164,12 @@ impl Collector {
         let pause = pause.max(started.elapsed() * PAUSE_FACTOR).max(shared.config.garbage_interval);
         self.next_estimate = Instant::now() + pause;
         if needs_flush {
-            shared.flush_active()?;
+            shared.flush_active(false)?;
         }
         self.collection.take_if(|it| !it.is_for_trim && (is_for_trim || trees.is_empty()));
         if self.collection.is_none()
             && !trees.is_empty()
-            && let Some(awaited_wal) = shared.flush_active()?
+            && let Some(awaited_wal) = shared.flush_active(false)?
         {
             tracing::debug!(?trees, dead_bytes, is_for_trim, "collecting garbage");
             self.ignores_tombstones_until =
@@ -215,17 +215,17 @@ impl Shared {
     }
 
     /// Returns the WAL number of the oldest unflushed memtable.
-    fn oldest_unflushed_wal(&self) -> u64 {
+    pub(super) fn oldest_unflushed_wal(&self) -> u64 {
         let memtables = self.memtables.read();
         memtables.immutable.back().unwrap_or(&memtables.active).wal_number
     }
 
-    /// Queues the active memtable for flushing unless it is empty, and returns the WAL number that
-    /// is active afterwards. Returns `None` if commits are stalled or about to stall.
-    fn flush_active(&self) -> Result<Option<u64>, StoreError> {
+    /// Queues the active memtable for flushing, and returns the WAL number that is active
+    /// afterwards. Returns `None` if commits are stalled or about to stall.
+    pub(super) fn flush_active(&self, even_if_empty: bool) -> Result<Option<u64>, StoreError> {
         let Some(mut wal) = self.wal.try_lock_for(MAX_WAL_LOCK_WAIT) else { return Ok(None) };
         let memtables = self.memtables.read();
-        if memtables.active.n_bytes() == 0 {
+        if memtables.active.n_bytes() == 0 && !even_if_empty {
             return Ok(Some(memtables.active.wal_number));
         }
         if memtables.immutable.len() + 1 >= MAX_IMMUTABLE {
@@ -237,7 +237,7 @@ impl Shared {
 
     /// Deletes the WAL files that are no longer retained for a lagging replica. Otherwise they
     /// would remain until the next flush, which never happens in an idle store.
-    fn remove_released_wals(&self) -> Result<(), StoreError> {
+    pub(super) fn remove_released_wals(&self) -> Result<(), StoreError> {
         let first_retained = self.first_retained_wal.load(Ordering::Relaxed);
         if first_retained != u64::MAX {
             self.remove_wals(first_retained.min(self.oldest_unflushed_wal()))?;

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::collector::Collector;
 use super::migrator::Migrator;
+use super::purger::Purger;
 use super::sweeper::Sweeper;
 use super::{BackgroundState, Shared};
 use crate::StoreError;
@@ -64,10 +65,12 @@ impl Shared {
             (CompactionScope::All, Instant::now(), ReclaimPass::default());
         let (mut collector, mut sweeper) = (Collector::new(self), Sweeper::default());
         let mut migrator = Migrator::default();
+        let mut purger = Purger::new(self);
         loop {
             let mut work = self.background.lock();
             let burst_end = work.burst_end(&self.config).filter(|end| *end > Instant::now());
-            let pauses = [sweeper.paused_until, migrator.paused_until, burst_end];
+            let pauses =
+                [sweeper.paused_until, migrator.paused_until, burst_end, Some(purger.deadline())];
             let due = pauses.into_iter().flatten().fold(collector.deadline(), Instant::min);
             let until_due = due.saturating_duration_since(Instant::now());
             self.changed.wait_while_for(
@@ -112,7 +115,8 @@ impl Shared {
             let compacted = match compacted {
                 Ok(any) => sweeper.step(self, is_full).and_then(|swept| {
                     let is_blocked = any || is_full || scope != CompactionScope::All;
-                    Ok(migrator.step(self, is_blocked)? || swept || any)
+                    let migrated = migrator.step(self, is_blocked)?;
+                    Ok(purger.step(self, any)? || migrated || swept || any)
                 }),
                 Err(error) if error.is_no_space() => sweeper.step(self, true).and(Err(error)),
                 failed => failed,

@@ -5,7 +5,7 @@ const ARCHIVED_LOG_DIVISOR: u64 = 10;
 /// The same while a lagging replica needs it, because a snapshot would cost much more.
 const HELD_LOG_DIVISOR: u64 = 3;
 /// The usual number of replicas on a volume, which share that space.
-const REPLICAS_PER_VOLUME: u64 = 3;
+pub(super) const REPLICAS_PER_VOLUME: u64 = 3;
 
 /// The most demanding reader of a retained log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -74,6 +74,10 @@ impl ReplicaEngine for DiskEngine {
         self.shared.retention.first_intact()
     }
 
+    fn first_unexpired_wal(&self) -> u64 {
+        self.shared.retention.first_unexpired()
+    }
+
     fn min_fill_time(&self) -> Duration {
         Duration::from_micros(self.shared.min_fill_us.load(Ordering::Relaxed))
     }

@@ -42,6 +42,8 @@ pub(super) struct Retention {
     /// A replica needs the files from this number on.
     first_held: AtomicU64,
     is_held_for_snapshot: AtomicBool,
+    /// The files before this number hold deleted data for too long to be kept for a replica.
+    first_unexpired: AtomicU64,
     /// No file from this number on has been deleted.
     first_intact: AtomicU64,
 }
@@ -57,6 +59,7 @@ impl Retention {
             usage: Mutex::default(),
             first_held: AtomicU64::new(u64::MAX),
             is_held_for_snapshot: AtomicBool::new(false),
+            first_unexpired: AtomicU64::new(0),
             first_intact: AtomicU64::new(0),
         };
         for number in if_exists(list_wal_numbers(&retention.dir))?.unwrap_or_default() {
@@ -86,7 +89,15 @@ impl Retention {
     }
 
     pub(super) fn is_held(&self, number: u64) -> bool {
-        number >= self.first_held.load(Ordering::SeqCst)
+        number >= self.first_held.load(Ordering::SeqCst).max(self.first_unexpired())
+    }
+
+    pub(super) fn expire_before(&self, number: u64) {
+        self.first_unexpired.store(number, Ordering::SeqCst);
+    }
+
+    pub(super) fn first_unexpired(&self) -> u64 {
+        self.first_unexpired.load(Ordering::SeqCst)
     }
 
     pub(super) fn has_held_files(&self) -> bool {

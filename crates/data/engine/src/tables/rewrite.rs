@@ -146,7 +146,7 @@ pub(super) fn rewrite(tree: &Tree, old: &Table) -> lsm_tree::Result<RewriteOutco
 
 /// Writes one SST as a compaction into the last level would. A flush would give it the filter of
 /// level 0, which is twice as large, and would pin its index.
-fn write_for_last_level(
+pub(super) fn write_for_last_level(
     tree: &AnyTree,
     entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
 ) -> lsm_tree::Result<Option<Table>> {

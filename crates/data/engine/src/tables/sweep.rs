@@ -185,7 +185,7 @@ impl Tables {
     }
 
     /// Finishes a replacement that was interrupted after its copy had been registered.
-    fn drop_replaced_blobs(&self) -> Result<(), StoreError> {
+    pub(super) fn drop_replaced_blobs(&self) -> Result<(), StoreError> {
         let version = self.blobs.current_version();
         let mut ranges: Vec<_> = version.iter_tables().map(|it| &it.metadata.key_range).collect();
         ranges.sort_unstable_by_key(|range| (range.min(), Reverse(range.max())));
@@ -290,7 +290,7 @@ fn estimate_live_bytes(
 }
 
 /// Whether the newest flushed entry of the blob's record refers to it.
-fn is_live(list: &TableList, blob_key: &[u8]) -> Result<bool, StoreError> {
+pub(super) fn is_live(list: &TableList, blob_key: &[u8]) -> Result<bool, StoreError> {
     let (id, Some(record_key)) = parse_blob_key(blob_key) else { return Ok(false) };
     Ok(list.blob_of(record_key)? == Some(id))
 }

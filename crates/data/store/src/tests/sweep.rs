@@ -92,3 +92,23 @@ fn a_stale_entry_is_kept_if_its_key_is_written_again_during_the_sweep() {
     assert_eq!(due(&store, 5, 9).keys, []);
     assert_eq!(due(&store, 5, 9).keys, [key]);
 }
+
+#[test]
+fn the_periodic_pass_drops_stale_entries_and_continues_after_a_restart() {
+    let (_engine, store) = new_memory_store(Durability::EverySec);
+    let interval_ms = store.leftover_interval().as_millis() as u64;
+    let keys = Vec::from_iter((0..100).map(|n| RecordKey::new(&[n])));
+    keys.iter().zip(4 * interval_ms..).for_each(|(key, expiry_ms)| put(&store, key, expiry_ms));
+    let remove = |n: usize| store.commit(&[Op::Remove(keys[n].clone())]).unwrap();
+    // Runs at most this many steps of one entry, and returns how many entries are left.
+    let prune = |now_ms, n_steps| {
+        let mut pruner = Pruner::periodic(store.clone(), now_ms).unwrap()?;
+        (0..n_steps).find(|_| !pruner.prune(1).unwrap());
+        Some(store.indexed_from(0).count())
+    };
+    remove(0);
+    remove(99);
+    assert_eq!([prune(0, 70), prune(1, 40)], [Some(99), Some(98)]);
+    remove(50);
+    assert_eq!([prune(interval_ms - 1, 100), prune(interval_ms, 100)], [None, Some(97)]);
+}

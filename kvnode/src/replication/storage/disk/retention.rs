@@ -75,7 +75,9 @@ impl ReplicaStorage {
         // Overwritten data, such as messages, could otherwise keep a volume full for good.
         let is_short = lagging.is_empty() && self.is_short_of_space()?;
         let n_retained = if is_short { 0 } else { n_retained.clamp(1, RETAINED_WAL_FILES) };
-        let first_live = first_unflushed.min(newest.saturating_sub(n_retained));
+        // The leader's audits keep the newest entry out of the files that have expired.
+        let first_wanted = newest.saturating_sub(n_retained).max(self.engine.first_unexpired_wal());
+        let first_live = first_unflushed.min(newest).min(first_wanted);
         self.entries.compact_before(first_live);
         self.trim_flushed_log();
         self.engine.retain_wals_from(first_live);
