@@ -102,12 +102,9 @@ impl Shared {
                 CompactionScope::Level0 => {
                     self.tables.compact_within_l0(|list| list.n_l0_runs >= max_l0_runs)
                 }
-                CompactionScope::Nothing if self.tables.n_l0_runs() < MAX_L0_RUNS_IF_STUCK => {
-                    Ok(false)
-                }
                 CompactionScope::Nothing => {
-                    let why = "level 0 is full and cannot be compacted because of a read error";
-                    return Err(StoreError::Stopped(why.to_owned()));
+                    self.check_stuck_l0()?;
+                    Ok(false)
                 }
             };
             let compaction_time = matches!(compacted, Ok(true)).then(|| started.elapsed());
@@ -132,6 +129,15 @@ impl Shared {
             }
             self.announce_step(scope, compaction_time);
         }
+    }
+
+    /// Fails if level 0, which cannot be compacted, has no room for another flush.
+    fn check_stuck_l0(&self) -> Result<(), StoreError> {
+        if self.tables.n_l0_runs() < MAX_L0_RUNS_IF_STUCK {
+            return Ok(());
+        }
+        let why = "level 0 is full and cannot be compacted because of a read error";
+        Err(StoreError::Stopped(why.to_owned()))
     }
 
     /// Runs a compaction that is due. Returns whether one ran. Level 0 is due after a burst of

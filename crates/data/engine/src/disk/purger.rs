@@ -155,7 +155,7 @@ impl Purger {
 }
 
 impl Shared {
-    /// Queues all applied entries for flushing, and returns the WAL number that is active afterwards.
+    /// Queues all applied entries for flushing, and returns the WAL number that is then active.
     /// Returns `None` if the log has an unapplied entry up to `min_index`, or commits are stalled.
     fn flush_applied(&self, min_index: u64) -> Result<Option<u64>, StoreError> {
         let Some(wal) = self.wal.try_lock_for(MAX_WAL_LOCK_WAIT) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! Shell. Rewrites every SST that holds a deleted or overwritten entry, however small, and no other.
+//! Shell. Rewrites every SST that holds a deleted or overwritten entry, and no other.
 //!
 //! Only the compaction thread removes entries, and a flush only shadows more of them. An entry that
 //! this thread has found to be dead therefore stays dead, and flushes can continue during the copy.
@@ -165,8 +165,8 @@ impl Tables {
         Ok(Some(Purged::Replaced))
     }
 
-    /// Replaces an SST of `lsm` with a copy that lacks the dead entries, and is laid out for `level`.
-    /// `cf` is the column family whose list has that SST.
+    /// Replaces an SST of `lsm` with a copy that lacks the dead entries, and is laid out for
+    /// `level`. `cf` is the column family whose list has that SST.
     fn drop_entries(
         &self,
         cf: ColumnFamily,

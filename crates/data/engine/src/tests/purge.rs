@@ -199,3 +199,29 @@ fn a_replica_purges_what_it_has_applied_and_stops_holding_the_log() {
     engine.retain_wals_from(engine.first_unexpired_wal());
     assert!(eventually(|| !is_stored(dir.path(), &value(1)) && !is_stored(dir.path(), &key(1))));
 }
+
+#[test]
+fn a_purge_finishes_and_changes_no_value_while_writes_continue() {
+    let (dir, tables) = loaded(SIZES[0]);
+    drop(tables);
+    let config = StoreConfig { purge_within: PROMPT.purge_within, ..SMALL };
+    let engine = start(dir.path(), config);
+    let mut model = BTreeMap::from_iter(all(&engine));
+    let mut numbers = 0..;
+    // One key is never written again, and the others in turn.
+    engine.commit(&[remove(&key(0))], false).unwrap();
+    model.remove(&key(0));
+    assert!(eventually(|| {
+        for number in numbers.by_ref().take(300) {
+            let key = key(1 + number % (SIZES[0] - 1));
+            let value = (number % 7 > 0).then(|| value(SIZES[0] + number));
+            let change = value.as_ref().map_or_else(|| remove(&key), |it| put(&key, it));
+            engine.commit(&[change], false).unwrap();
+            model.remove(&key);
+            model.extend(value.map(|value| (key, value)));
+        }
+        numbers.start > 2 * SIZES[0] && !is_stored(dir.path(), &key(0))
+    }));
+    drop(engine);
+    assert_eq!(all(&open(dir.path())), Vec::from_iter(model));
+}

@@ -12,8 +12,8 @@ use crate::{ReadMode, Store, StoreError, TRANSACTION_EXPIRY_MS};
 const MAX_PRUNED_ENTRIES: usize = 256;
 /// Fewer stale entries are not worth a pass over the index.
 const MIN_STALE_ENTRIES: u64 = 10_000;
-/// The key in [`ColumnFamily::Meta`] for the progress of the periodic pass: when it has started, and
-/// the expiry time at which it continues. Both are big-endian Unix milliseconds.
+/// The key in [`ColumnFamily::Meta`] for the progress of the periodic pass: when it has started,
+/// and the expiry time at which it continues. Both are big-endian Unix milliseconds.
 const PROGRESS_KEY: &[u8] = b"pruned";
 /// The periodic pass stores its progress after this many steps.
 const STEPS_PER_SAVE: u32 = 64;
