@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::collector::Collector;
 use super::migrator::Migrator;
+use super::purger::Purger;
 use super::sweeper::Sweeper;
 use super::{BackgroundState, Shared};
 use crate::StoreError;
@@ -64,10 +65,12 @@ impl Shared {
             (CompactionScope::All, Instant::now(), ReclaimPass::default());
         let (mut collector, mut sweeper) = (Collector::new(self), Sweeper::default());
         let mut migrator = Migrator::default();
+        let mut purger = Purger::new(self);
         loop {
             let mut work = self.background.lock();
             let burst_end = work.burst_end(&self.config).filter(|end| *end > Instant::now());
-            let pauses = [sweeper.paused_until, migrator.paused_until, burst_end];
+            let pauses =
+                [sweeper.paused_until, migrator.paused_until, burst_end, Some(purger.deadline())];
             let due = pauses.into_iter().flatten().fold(collector.deadline(), Instant::min);
             let until_due = due.saturating_duration_since(Instant::now());
             self.changed.wait_while_for(
@@ -99,12 +102,9 @@ impl Shared {
                 CompactionScope::Level0 => {
                     self.tables.compact_within_l0(|list| list.n_l0_runs >= max_l0_runs)
                 }
-                CompactionScope::Nothing if self.tables.n_l0_runs() < MAX_L0_RUNS_IF_STUCK => {
-                    Ok(false)
-                }
                 CompactionScope::Nothing => {
-                    let why = "level 0 is full and cannot be compacted because of a read error";
-                    return Err(StoreError::Stopped(why.to_owned()));
+                    self.check_stuck_l0()?;
+                    Ok(false)
                 }
             };
             let compaction_time = matches!(compacted, Ok(true)).then(|| started.elapsed());
@@ -112,7 +112,8 @@ impl Shared {
             let compacted = match compacted {
                 Ok(any) => sweeper.step(self, is_full).and_then(|swept| {
                     let is_blocked = any || is_full || scope != CompactionScope::All;
-                    Ok(migrator.step(self, is_blocked)? || swept || any)
+                    let migrated = migrator.step(self, is_blocked)?;
+                    Ok(purger.step(self, any)? || migrated || swept || any)
                 }),
                 Err(error) if error.is_no_space() => sweeper.step(self, true).and(Err(error)),
                 failed => failed,
@@ -128,6 +129,15 @@ impl Shared {
             }
             self.announce_step(scope, compaction_time);
         }
+    }
+
+    /// Fails if level 0, which cannot be compacted, has no room for another flush.
+    fn check_stuck_l0(&self) -> Result<(), StoreError> {
+        if self.tables.n_l0_runs() < MAX_L0_RUNS_IF_STUCK {
+            return Ok(());
+        }
+        let why = "level 0 is full and cannot be compacted because of a read error";
+        Err(StoreError::Stopped(why.to_owned()))
     }
 
     /// Runs a compaction that is due. Returns whether one ran. Level 0 is due after a burst of
