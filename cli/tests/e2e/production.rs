@@ -101,8 +101,8 @@ fn followers_receive_a_fraction_of_the_pages_that_a_stream_logs() -> anyhow::Res
 /// and returns that cost. Background work does, and so do a worker's first units, which open its
 /// connections and measure the shards' clocks.
 ///
-/// A commit is an fsync on a quorum of two replicas, and possibly on the third. The commits of one
-/// round trip run in parallel.
+/// A commit is an fsync on a quorum of two replicas, and possibly on the third. All commits before
+/// a reply run in parallel, so they add the delay of one.
 async fn require_cost(
     cluster: &LocalCluster,
     command: &str,
@@ -130,7 +130,7 @@ async fn require_cost(
     ensure!(cost.round_trips == u64::from(round_trips), "{command}: {cost:?}");
     ensure!(cost.fsyncs >= u64::from(2 * commits), "{command}: {cost:?}");
     let Profile { round_trip, fsync, .. } = Profile::PRODUCTION.stretched(STRETCH);
-    let delays = round_trip * round_trips + (round_trip + fsync) * commits.min(round_trips);
+    let delays = round_trip * round_trips + (round_trip + fsync) * commits.min(1);
     ensure!(elapsed >= delays, "{command} has bypassed a delay: {elapsed:?}");
     Ok(cost)
 }
