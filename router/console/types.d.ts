@@ -14,7 +14,7 @@ export interface Overview {
   kubernetes: { name: string; namespace: string } | null;
   login: {
     required: boolean;
-    role: "read" | "write" | "admin";
+    role: "monitor" | "read" | "write" | "admin" | "custom";
     /** Set if the user is confined to some databases. */
     databases?: number[] | null;
   };

@@ -1,24 +1,88 @@
-//! Shell. Authenticates clients against the single password and the users file.
+//! Shell. Authenticates clients against the single password, the users file and the stored users.
+
+mod stored;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use resp::commands::{Rights, Role};
-use resp::redis::{DEFAULT_USER, PasswordCheck, User};
-use shard_api::{SecretFile, Users, UsersFile};
+use resp::redis::{DEFAULT_USER, Origin, PasswordCheck, User};
+use shard_api::{Account, NoPassword, SecretFile, Users, UsersFile};
+use tokio::time::{Instant, sleep};
 
+pub(crate) use self::stored::StoredUsers;
+use self::throttle::Throttle;
 use crate::Config;
 
 /// The credentials that a router accepts.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Accounts {
     password: Option<SecretFile>,
     file: Option<UsersFile>,
+    pub(crate) stored: StoredUsers,
+    throttle: Mutex<Throttle>,
+    trusts_certificates: bool,
+}
+
+/// The users at one time. A user of the file hides a stored one of the same name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Directory {
+    pub(crate) file: Arc<Users>,
+    pub(crate) stored: Arc<Users>,
+}
+
+/// An attempt to log in with a password.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    /// The client's address, without its port.
+    pub(crate) host: &'a str,
+    pub(crate) name: &'a [u8],
+    pub(crate) password: &'a [u8],
+    /// Whether the default user's password works under any name, as it does over HTTP.
+    pub(crate) ignores_name: bool,
+}
+
+impl Directory {
+    /// Whether this is known to have the same users as `other`, without comparing them.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.file, &other.file) && Arc::ptr_eq(&self.stored, &other.stored)
+    }
+
+    /// The list that decides about this name.
+    fn source_of(&self, name: &[u8]) -> (&Users, Origin) {
+        match str::from_utf8(name).ok().and_then(|name| self.file.get(name)) {
+            Some(_) => (&self.file, Origin::File),
+            None => (&self.stored, Origin::Stored),
+        }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Account> {
+        self.source_of(name.as_bytes()).0.get(name)
+    }
+
+    /// The user with this name, unless they are off.
+    fn user(&self, name: &str) -> Option<User> {
+        let (users, origin) = self.source_of(name.as_bytes());
+        users.user(name, origin)
+    }
+
+    /// All users, in the order of their names.
+    pub(crate) fn all(&self) -> BTreeMap<&str, &Account> {
+        self.stored.iter().chain(self.file.iter()).collect()
+    }
 }
 
 impl Accounts {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { password: config.access.password.clone(), file: config.users.clone() }
+        Self {
+            password: config.access.password.clone(),
+            file: config.users.clone(),
+            stored: StoredUsers::default(),
+            throttle: Mutex::default(),
+            trusts_certificates: config.options.certificate_logins,
+        }
     }
 
     /// Whether clients must authenticate. With an empty users file and no password, none can.
@@ -26,16 +90,33 @@ impl Accounts {
         self.password.is_some() || self.file.is_some()
     }
 
-    /// The current contents of the users file, if there is one.
-    pub(crate) fn users(&self) -> Option<Arc<Users>> {
-        self.file.as_ref().map(UsersFile::users)
+    /// Whether `default` is an admin although no line defines it.
+    pub(crate) const fn has_builtin_default(&self) -> bool {
+        self.password.is_some() || self.file.is_none()
     }
 
-    /// The names of the default user and of all listed ones, by their IDs.
+    /// Whether a user may lack a password.
+    pub(crate) fn no_password(&self) -> NoPassword {
+        let file = self.file.as_ref().filter(|_| self.password.is_none());
+        file.map_or(NoPassword::Refused, UsersFile::no_password)
+    }
+
+    /// The current users.
+    pub(crate) fn directory(&self) -> Directory {
+        let file = self.file.as_ref().map_or_else(|| self.stored.none(), UsersFile::users);
+        Directory { file, stored: Arc::clone(&self.stored.record().users) }
+    }
+
+    /// Whether there can be other users than `default`.
+    pub(crate) fn has_users(&self) -> bool {
+        self.file.is_some() || self.stored.record().users.count() > 0
+    }
+
+    /// The names of the default user and of all others, by their IDs.
     pub(crate) fn names(&self) -> BTreeMap<u32, String> {
-        let users = self.users().unwrap_or_default();
-        let names = users.logins().map(|(name, _)| name).chain([DEFAULT_USER.to_owned()]);
-        names.map(|name| (User::id_of(name.as_bytes()), name)).collect()
+        let directory = self.directory();
+        let names = directory.all().into_keys().chain([DEFAULT_USER]);
+        names.map(|name| (User::id_of(name.as_bytes()), name.to_owned())).collect()
     }
 
     /// Whether the users file is unusable, so that the previous users are still in use.
@@ -46,69 +127,180 @@ impl Accounts {
     /// Whether the users file lacks users by mistake. Beside the single password, a file with only
     /// a comment is deliberate: the operator writes one for a cluster without users.
     pub(crate) fn are_users_missing(&self) -> bool {
-        self.users().is_some_and(|users| {
+        self.file.as_ref().map(UsersFile::users).is_some_and(|users| {
             users.is_blank() || (users.count() == 0 && self.password.is_none())
         })
     }
 
     /// Returns the names under which nobody can log in.
     pub(crate) fn unknown<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<String> {
-        let users = self.users().unwrap_or_default();
-        let has_default = self.password.is_some() || self.file.is_none();
-        let exists =
-            |name: &str| users.role(name).is_some() || (has_default && name == DEFAULT_USER);
+        let directory = self.directory();
+        let exists = |name: &str| {
+            directory.get(name).is_some() || (self.has_builtin_default() && name == DEFAULT_USER)
+        };
         names.filter(|name| !exists(name)).map(str::to_owned).collect()
-    }
-
-    /// Checks a name and password. The single password takes precedence over a line for the
-    /// default user, so that it always has the role admin.
-    pub(crate) fn check(&self, name: &[u8], password: &[u8]) -> PasswordCheck {
-        let single = self.password.as_ref().map(|single| single.check(name, password));
-        match single.unwrap_or(PasswordCheck::Incorrect) {
-            correct @ PasswordCheck::Correct(_) => correct,
-            refusal => {
-                let listed = self.users().and_then(|users| users.authenticate(name, password));
-                listed.map_or(refusal, PasswordCheck::Correct)
-            }
-        }
     }
 
     /// Returns `name` if it is a user's. Any other name must not be logged, because it may be a
     /// password in the wrong place.
     pub(crate) fn existing<'a>(&self, name: &'a [u8]) -> Option<&'a str> {
-        let name = std::str::from_utf8(name).ok()?;
-        let is_listed = self.users().is_some_and(|users| users.role(name).is_some());
-        (is_listed || name == DEFAULT_USER).then_some(name)
+        let name = str::from_utf8(name).ok()?;
+        (name == DEFAULT_USER || self.directory().get(name).is_some()).then_some(name)
     }
 
-    /// The rights of an authenticated user under `users`, or `None` if they can no longer log in.
-    pub(crate) fn rights_under(&self, users: &Users, user: &User) -> Option<Rights> {
-        if !user.is_listed {
-            return Some(user.rights);
+    /// Returns the user if the attempt succeeds without a wait. Otherwise, [`Self::check`] decides.
+    pub(crate) fn accept_at_once(&self, attempt: Attempt<'_>) -> Option<User> {
+        let user = self.existing(attempt.name);
+        let is_free = self.throttle.lock().lets_pass(attempt.host, user, Instant::now());
+        match is_free.then(|| self.compare(attempt))? {
+            PasswordCheck::Correct(user) => Some(user),
+            _ => None,
         }
+    }
+
+    /// Checks an attempt after the delay that earlier failures have earned. Before it refuses, it
+    /// reads the stored users again, so a new one can log in at once through any router.
+    pub(crate) async fn check(&self, attempt: Attempt<'_>) -> PasswordCheck {
+        let user = self.existing(attempt.name);
+        let delay = self.throttle.lock().start(attempt.host, user, Instant::now());
+        sleep(delay).await;
+        let mut outcome = self.compare(attempt);
+        if matches!(outcome, PasswordCheck::Incorrect | PasswordCheck::Refused(_)) {
+            self.stored.refresh().await;
+            outcome = self.compare(attempt);
+        }
+        match outcome {
+            PasswordCheck::Correct(_) => self.throttle.lock().succeed(attempt.host, user),
+            PasswordCheck::Incorrect if user.is_none() && self.stored.are_unknown() => {
+                return PasswordCheck::Unavailable;
+            }
+            _ => {}
+        }
+        outcome
+    }
+
+    fn compare(&self, attempt: Attempt<'_>) -> PasswordCheck {
+        match self.compare_as(attempt.name, attempt.password) {
+            PasswordCheck::Incorrect if attempt.ignores_name => {
+                self.compare_as(DEFAULT_USER.as_bytes(), attempt.password)
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// The single password takes precedence over a line for the default user, so that it always has
+    /// the role admin.
+    fn compare_as(&self, name: &[u8], password: &[u8]) -> PasswordCheck {
+        let single = self.password.as_ref().map(|single| single.check(name, password));
+        let directory = self.directory();
+        let (users, origin) = directory.source_of(name);
+        match single.unwrap_or(PasswordCheck::Incorrect) {
+            correct @ PasswordCheck::Correct(_) => correct,
+            refusal => match users.authenticate(name, password, origin) {
+                Some(user) => self.admit(user),
+                None => refusal,
+            },
+        }
+    }
+
+    /// Decides about a user who has proved who they are.
+    fn admit(&self, user: User) -> PasswordCheck {
+        let is_open = self.needs_no_password(&user.name);
+        match self.stored.require_version().err().filter(|_| user.rights.has_own_rules()) {
+            // Shards of the previous release would ignore the rules in scripts.
+            Some(reason) => PasswordCheck::Refused(format!("users with ACL rules are {reason}")),
+            None if is_open && self.no_password() == NoPassword::Refused => {
+                PasswordCheck::Incorrect
+            }
+            None => PasswordCheck::Correct(user),
+        }
+    }
+
+    /// The user of a client that has sent no password: the one whom its certificate names, or else
+    /// the default user if that needs none.
+    pub(crate) async fn implicit_user(&self, certificate_name: Option<&str>) -> Option<User> {
+        let certified =
+            certificate_name.filter(|_| self.trusts_certificates && self.are_required());
+        let named = || certified.and_then(|name| self.admitted(name));
+        if certified.is_some() && named().is_none()
+            || self.has_anonymous_user() && self.anonymous_user().is_none()
+        {
+            self.stored.refresh().await;
+        }
+        named().or_else(|| self.anonymous_user())
+    }
+
+    /// Whether anyone can act as this user.
+    pub(crate) fn needs_no_password(&self, name: &str) -> bool {
+        !self.are_required() || self.directory().get(name).is_some_and(Account::needs_no_password)
+    }
+
+    fn has_anonymous_user(&self) -> bool {
+        self.file.is_some() && self.needs_no_password(DEFAULT_USER)
+    }
+
+    /// The default user, if that needs no password.
+    pub(crate) fn anonymous_user(&self) -> Option<User> {
+        self.has_anonymous_user().then(|| self.admitted(DEFAULT_USER))?
+    }
+
+    fn admitted(&self, name: &str) -> Option<User> {
+        match self.admit(self.directory().user(name)?) {
+            PasswordCheck::Correct(user) => Some(user),
+            _ => None,
+        }
+    }
+
+    /// The current rights of an authenticated user, or `None` if they can no longer log in.
+    pub(crate) fn rights_of(&self, user: &User) -> Option<Rights> {
         // Rotating the single password ends with the removal of a temporary line for this user.
-        let outlives_line =
-            self.password.is_some() && user.name == DEFAULT_USER && user.rights.role == Role::Admin;
-        users.rights(&user.name).or(outlives_line.then_some(user.rights))
+        let outlives_line = || {
+            self.password.is_some()
+                && user.name == DEFAULT_USER
+                && user.rights.role() == Role::Admin
+                && self.directory().get(DEFAULT_USER).is_none()
+        };
+        if user.origin == Origin::Password || outlives_line() {
+            return Some(user.rights.clone());
+        }
+        self.admitted(&user.name).filter(|now| now.origin == user.origin).map(|now| now.rights)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use ring::ClusterVersion;
 
-    fn accounts() -> Accounts {
+    use super::*;
+    use crate::Source;
+
+    fn accounts(users: &str) -> Accounts {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "ops admin a\nshop write:1 b").unwrap();
-        let file = Some(UsersFile::open(file.path().into()).unwrap());
-        Accounts { password: None, file }
+        std::fs::write(&file, users).unwrap();
+        let users = Some(UsersFile::open(file.path().into(), NoPassword::Refused).unwrap());
+        let address = "127.0.0.1:0".parse().unwrap();
+        let config = Config::new(address, address, Source::Coordinator(String::new()));
+        Accounts::new(&Config { users, ..config })
     }
 
     #[test]
     fn the_default_user_is_unknown_if_only_listed_users_can_log_in() {
         let names = || ["shop", "shpo", "default"].into_iter();
-        assert_eq!(accounts().unknown(names()), ["shpo", "default"]);
-        let open = Accounts { file: None, ..accounts() };
+        let accounts = accounts("ops admin a\nshop write:1 b");
+        assert_eq!(accounts.unknown(names()), ["shpo", "default"]);
+        let open = Accounts { file: None, ..accounts };
         assert_eq!(open.unknown(names()), ["shop", "shpo"]);
+    }
+
+    #[test]
+    fn a_user_with_rules_waits_for_finalization() {
+        let accounts = accounts("ops admin a\nuser shop on >b ~shop:* +@all");
+        accounts.stored.set_version(ClusterVersion::V0_5);
+        assert!(matches!(accounts.compare_as(b"ops", b"a"), PasswordCheck::Correct(_)));
+        assert_eq!(accounts.compare_as(b"shop", b"a"), PasswordCheck::Incorrect);
+        let refusal = accounts.compare_as(b"shop", b"b");
+        assert!(matches!(refusal, PasswordCheck::Refused(text) if text.contains("finalized")));
+        accounts.stored.set_version(ClusterVersion::V0_6);
+        assert!(matches!(accounts.compare_as(b"shop", b"b"), PasswordCheck::Correct(_)));
     }
 }

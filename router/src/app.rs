@@ -183,6 +183,8 @@ impl Control {
             }
             tokio::task::spawn_local(users.follow());
         }
+        let audit = Arc::clone(&metrics.audit);
+        tokio::task::spawn_local(Arc::clone(&audit).run());
         if let Some(interval) = config.health_interval {
             tokio::task::spawn_local(http::health::monitor(api.clone(), interval, drain.clone()));
         }
@@ -190,6 +192,7 @@ impl Control {
         http::serve(http_listener, api, drain, drain_timeout).await?;
         // Keep updating the table: draining commands may still need a new leader or owner.
         let _ = tokio::time::timeout(drain_timeout, tables.closed()).await;
+        audit.flush();
         Ok(())
     }
 }

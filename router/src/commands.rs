@@ -1,6 +1,7 @@
 //! Shell. What each kind of command needs from the shards, and how their replies combine. The data
 //! threads do the sending.
 
+pub(crate) mod acl;
 pub(crate) mod blocked_clients;
 pub(crate) mod blocking;
 pub(crate) mod catalog_cache;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use net::{Acceptor, StdListener, TcpListener};
 use resp::Command;
 use shell::drain::DrainToken;
@@ -50,6 +50,7 @@ mod standalone;
 pub(crate) mod thread;
 mod transactions;
 mod upstream;
+mod user_store;
 mod worker;
 
 /// Work from the HTTP server.
@@ -99,7 +100,8 @@ impl DataThread {
             let relay = peers::link::run(Arc::clone(&router.peers), Arc::clone(config), tables);
             let renames = rename::recover_all(Rc::clone(&worker));
             let migration = settings::legacy::migrate(Rc::clone(&worker));
-            spawn_local(join5(scripts, renames, transactions, relay, migration))
+            let users = user_store::follow(Rc::clone(&worker));
+            spawn_local(join5(scripts, renames, transactions, relay, join(migration, users)))
         });
         let batching_task = spawn_local(Rc::clone(&worker.transactions).run());
         spawn_local(tick(Rc::clone(&worker)));

@@ -22,7 +22,7 @@ use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use self::routes::Routes;
-use crate::accounts::Accounts;
+use crate::audit::KeyFilter;
 use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
 use crate::memory::Account;
@@ -33,6 +33,7 @@ use crate::state::RouterState;
 use crate::{Access, Config, UserLimits};
 
 mod archive;
+mod audit;
 mod body;
 mod browser;
 pub(crate) mod conditions;
@@ -80,7 +81,9 @@ struct Inner {
     browser: browser::Limits,
     readiness: Readiness,
     access: Access,
-    accounts: Accounts,
+    audited_keys: Option<KeyFilter>,
+    audits_logins: bool,
+    admin_paths: Vec<&'static str>,
     host_names: HostNames,
     user_clients_max: UserLimits,
     exports_user_names: bool,
@@ -130,7 +133,9 @@ impl Api {
             browser: browser::Limits::new(config),
             readiness,
             access: config.access.clone(),
-            accounts: Accounts::new(config),
+            audited_keys: KeyFilter::new(&config.options.audit_keys),
+            admin_paths: audit::admin_paths(guarded_route_list()),
+            audits_logins: config.options.audit_logins,
             host_names: login::host_names(config),
             user_clients_max: config.options.max_user_clients.clone(),
             exports_user_names: config.options.metrics_user_names,
@@ -221,6 +226,7 @@ pub(crate) async fn serve(
     let security = api.0.security.clone();
     let routes = guarded_routes()
         .router
+        .route_layer(from_fn_with_state(api.clone(), audit::record))
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .merge(console::routes())
         .merge(shard_api::token_route(api.0.access.token.clone()))
@@ -251,7 +257,8 @@ async fn ready(State(api): State<Api>) -> Result<&'static str, HttpError> {
 
 async fn metrics(State(api): State<Api>) -> Result<Response, HttpError> {
     let table = Arc::clone(&api.0.tables.borrow());
-    let Inner { router, security, accounts, .. } = &*api.0;
+    let Inner { router, security, .. } = &*api.0;
+    let accounts = &router.accounts;
     let clients = router.client_gauges();
     let users = if api.0.exports_user_names { accounts.names() } else { BTreeMap::new() };
     let has_reload_failed = accounts.has_reload_failed();
@@ -272,16 +279,19 @@ fn stopping() -> HttpError {
 pub(crate) struct HttpError {
     problem: Problem,
     etag: Option<String>,
+    /// The reason and the object, if the user's rights forbid the request.
+    refused: Option<Box<audit::Refused>>,
 }
 
 impl HttpError {
     fn new(status: StatusCode, title: &str, detail: impl Into<String>) -> Self {
-        Self { problem: Problem::new(status.as_u16(), title, detail), etag: None }
+        Self { problem: Problem::new(status.as_u16(), title, detail), etag: None, refused: None }
     }
 }
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        (self.etag.map(|etag| [(header::ETAG, etag)]), self.problem).into_response()
+        let refused = self.refused.map(|refused| axum::Extension(*refused));
+        (self.etag.map(|etag| [(header::ETAG, etag)]), refused, self.problem).into_response()
     }
 }

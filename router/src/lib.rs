@@ -4,6 +4,7 @@
 mod accounts;
 mod active_workers;
 mod app;
+mod audit;
 mod commands;
 mod config;
 mod console;

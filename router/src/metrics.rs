@@ -23,9 +23,9 @@ use self::calls::CallCounters;
 use self::errors::ErrorCounters;
 use self::info::Baseline;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
-use self::logins::FailedLogins;
 use self::transactions::{TransactionActivity, TransactionCounters};
 use self::users::UserTotals;
+use crate::audit::{Audit, Reason};
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
 use crate::routing::table::Table;
@@ -34,7 +34,6 @@ mod calls;
 mod errors;
 pub(crate) mod info;
 mod latency;
-mod logins;
 pub(crate) mod transactions;
 pub(crate) mod users;
 
@@ -199,7 +198,7 @@ pub(crate) struct Metrics {
     pub(crate) transactions: Mutex<TransactionActivity>,
     /// The kind of each problem that the latest health check found.
     pub(crate) problems: Mutex<Vec<Kind>>,
-    pub(crate) failed_logins: FailedLogins,
+    pub(crate) audit: Arc<Audit>,
 }
 
 impl Metrics {
@@ -217,7 +216,7 @@ impl Metrics {
             history: Mutex::default(),
             transactions: Mutex::default(),
             problems: Mutex::default(),
-            failed_logins: FailedLogins::default(),
+            audit: Arc::default(),
         })
     }
 
@@ -281,8 +280,20 @@ impl Metrics {
             by_code.get_or_create(&[("code", errors::code_of(field))]).inc_by(count);
         }
         registry.register("error_replies", "Error replies sent to clients", by_code);
+        let failed_logins: Counter = Counter::default();
+        let by_reason = Family::<[(&str, &str); 1], Counter>::default();
+        for (reason, count) in Reason::ALL.into_iter().zip(self.audit.refusals.lock().totals) {
+            match reason {
+                Reason::Auth => failed_logins.inc_by(count),
+                _ => by_reason.get_or_create(&[("reason", reason.as_str())]).inc_by(count),
+            };
+        }
         let help = "Logins with a wrong user or password, over RESP or HTTP";
-        registry.register("failed_logins", help, self.failed_logins.total.clone());
+        registry.register("failed_logins", help, failed_logins);
+        let help = "Commands and HTTP requests that the user's rights forbid";
+        registry.register("denied_requests", help, by_reason);
+        let help = "Entries of the audit log that were lost because the log was too slow";
+        registry.register("audit_entries_dropped", help, self.audit.dropped.clone());
         let problems = Family::<[(&str, String); 2], Gauge>::default();
         let current = self.problems.lock();
         for kind in Kind::ALL {

@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use resp::redis::PasswordCheck;
 use runner::Supervisor;
+use shell::clock::{Clock as _, SystemClock};
 use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;
+use crate::accounts::{Accounts, Attempt};
 use crate::active_workers::ActiveWorkers;
+use crate::audit::Caller;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::commands::write_history::WriteHistory;
 use crate::memory::Budget;
@@ -23,6 +27,7 @@ use crate::user_clients::UserClients;
 pub(crate) struct RouterState {
     /// A random ID that changes with each restart.
     pub(crate) run_id: u128,
+    pub(crate) accounts: Accounts,
     /// The memory for the requests and replies of all clients.
     pub(crate) budget: Arc<Budget>,
     pub(crate) peers: Arc<Peers>,
@@ -47,6 +52,7 @@ impl RouterState {
         let run_id = OsRng.next_u128();
         Ok(Self {
             run_id,
+            accounts: Accounts::new(config),
             budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
             peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
             mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
@@ -60,6 +66,24 @@ impl RouterState {
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
         })
+    }
+
+    /// Checks a password, and records a failure. It may wait for up to two seconds.
+    pub(crate) async fn authenticate(
+        &self,
+        attempt: Attempt<'_>,
+        caller: &Caller,
+    ) -> PasswordCheck {
+        if let Some(user) = self.accounts.accept_at_once(attempt) {
+            return PasswordCheck::Correct(user);
+        }
+        let outcome = self.accounts.check(attempt).await;
+        if outcome == PasswordCheck::Incorrect {
+            let (user, now_ms) =
+                (self.accounts.existing(attempt.name), SystemClock::new().unix_ms());
+            self.metrics.audit.refuse_login(caller.clone(), user, now_ms);
+        }
+        outcome
     }
 
     /// Whether a command with this execution time belongs in the slow log.

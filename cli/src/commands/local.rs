@@ -34,6 +34,7 @@ use handoff::ClusterId;
 use kvnode::DatabasePolicy;
 use rebalance::{FileRingStore, RingStore as _};
 use ring::{DatabaseSet, Placement};
+use shard_api::NoPassword;
 use shell::open_files::{self, Purpose};
 use shell::rng::{OsRng, Rng};
 
@@ -317,7 +318,9 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let max_clients = cluster.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
         public: SocketAddr::new(args.bind, cluster.http_port),
-        may_be_open: args.no_password && exposure::is_exposed(args.bind),
+        may_be_open: args.no_password
+            && (exposure::is_exposed(args.bind) || cluster.users_file.is_some())
+            && cluster.password_file.is_none(),
         discovery: data.resolve_discovery(&args.discovery).map_err(Failure::storage)?,
         coordinator_port: args.coordinator_port,
         advertised_ip: args.reached_at,
@@ -423,6 +426,7 @@ fn open_secrets(
     let paths = SecretPaths {
         password: cluster.password_file.clone(),
         users: cluster.users_file.clone(),
+        no_password: NoPassword::allowed_if(args.no_password && cluster.password_file.is_none()),
         token: args.token_file.clone(),
     };
     Secrets::open(paths, data.token())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use net::{Scope, Tls};
 use router::{Access, Config, Source};
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
@@ -115,7 +115,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
     let defaults = Config { value_bytes_max, ..defaults }.fit_into(memory_bytes);
     let (token, password) = args.access.read()?;
     let config = Config {
-        users: open_users(args.users_file, token.is_some())?,
+        users: open_users(args.users_file, token.is_some(), args.access.no_password)?,
         access: Access { token, password, tls: args.access.internal_tls()? },
         client_tls: watch_tls(args.tls_dir)?,
         drain_delay: Duration::from_millis(args.drain_delay_ms),
@@ -149,7 +149,11 @@ fn path_or_variable(option: Option<PathBuf>, variable: &str) -> Option<PathBuf> 
 }
 
 /// Opens the users file that the option or else the environment names.
-fn open_users(option: Option<PathBuf>, has_token: bool) -> Result<Option<UsersFile>, Failure> {
+fn open_users(
+    option: Option<PathBuf>,
+    has_token: bool,
+    may_be_open: bool,
+) -> Result<Option<UsersFile>, Failure> {
     let Some(path) = path_or_variable(option, "RINGKV_USERS_FILE") else { return Ok(None) };
     if !has_token {
         return Err(Failure::usage(
@@ -157,6 +161,6 @@ fn open_users(option: Option<PathBuf>, has_token: bool) -> Result<Option<UsersFi
              give the shards the same token, and a --password-file",
         ));
     }
-    let users = UsersFile::open(path);
+    let users = UsersFile::open(path, NoPassword::allowed_if(may_be_open));
     users.map(Some).map_err(|error| Failure::unavailable(format!("--users-file: {error}")))
 }

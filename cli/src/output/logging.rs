@@ -52,7 +52,9 @@ pub(crate) fn start(default: &str, options: LogOptions) -> Result<Terminal, Fail
     let terminal = Terminal::new();
     let given = std::env::var(EnvFilter::DEFAULT_ENV).unwrap_or_default();
     // lsm-tree warns about its small block cache, although the engine reads through its own.
-    let directives = format!("lsm_tree::tree=error,{}", complete_filter(&given, default));
+    // Only a directive that names the audit log turns it off.
+    let directives =
+        format!("lsm_tree::tree=error,audit=info,{}", complete_filter(&given, default));
     let filter = EnvFilter::try_new(directives).map_err(|error| {
         let what = "is not a valid log filter (example: info,kvnode=debug)";
         Failure::usage(format!("RUST_LOG={given:?} {what}: {error}"))

@@ -1,5 +1,7 @@
 //! Generates the pages in docs/reference, except cli.md, which the program prints itself.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use resp::commands::{COMMANDS, CommandSpec, Confinement, Kind, Role, Spread};
 use serde_json::Value;
 
@@ -13,8 +15,8 @@ differ from Redis.
 In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. A command can
 combine any keys [atomically](../develop/transactions.md).
 
-Each command needs at least the listed [role](../operate/security.md#users-and-roles). The roles
-are, in ascending order, `read`, `write` and `admin`.";
+Each command needs at least the listed [role](../operate/users.md#roles). The roles are, in
+ascending order, `read`, `write` and `admin`. `ACL CAT` lists the commands of each ACL category.";
 
 const KVCLUSTER_INTRODUCTION: &str = "\
 A `KvCluster` describes one ringkv cluster, with the same fields in `ringkv.dev/v1` and `v1alpha1`.
@@ -102,22 +104,23 @@ pub(crate) fn commands() -> String {
 }
 
 fn role(command: &CommandSpec) -> String {
-    let list = |names: &[&str]| {
-        names.iter().map(|name| code(&name.to_uppercase())).collect::<Vec<_>>().join(", ")
-    };
-    let open = list(command.open_subcommands());
-    let restricted = list(command.restricted_subcommands());
+    let needed = Role::needed_for(command.operation());
     if command.is_script() && command.kind == Kind::Write {
-        format!("{}; {} if the script writes", command.role, Role::Write)
+        return format!("{needed}; {} if the script writes", Role::Write);
     } else if command.confinement == Confinement::Flush {
-        format!("{}; {} if it names the database", command.role, Role::Write)
-    } else if open.is_empty() {
-        command.role.to_string()
-    } else if restricted.is_empty() {
-        format!("{} for {open}", Role::Read)
-    } else {
-        format!("{} for {open}; {} for {restricted}", Role::Read, command.role)
+        return format!("{needed}; {} if it names the database", Role::Write);
     }
+    let mut subcommands: BTreeMap<Role, BTreeSet<String>> = BTreeMap::new();
+    for operation in command.operations() {
+        let name = operation.subcommand.map(|name| code(&name.to_uppercase()));
+        subcommands.entry(Role::needed_for(operation)).or_default().extend(name);
+    }
+    let is_uniform = subcommands.len() == 1;
+    let parts = subcommands.into_iter().map(|(role, names)| match is_uniform {
+        true => role.to_string(),
+        false => format!("{role} for {}", Vec::from_iter(names).join(", ")),
+    });
+    Vec::from_iter(parts).join("; ")
 }
 
 fn across_shards(command: &CommandSpec) -> &'static str {

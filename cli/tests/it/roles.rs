@@ -10,6 +10,8 @@ use testkit::{Client, Command, LocalCluster};
 
 use crate::{LIGHT_STORAGE, PROGRAM, exchange, isolated};
 
+mod acl;
+mod audit;
 mod changes;
 mod channels;
 mod commands;

@@ -140,7 +140,7 @@ impl Executor {
             Kind::Server => immediate_reply(match spec.id {
                 Id::Script => self.script_cache.execute(command, scripting::check),
                 // Only routers keep a slow log.
-                Id::SlowLog => SlowLog::default().execute(command),
+                Id::SlowLog => SlowLog::default().execute(command, true),
                 id => {
                     let mut info = self.add_shard_info(server_info());
                     info.database = invocation.context.database;

@@ -1,7 +1,7 @@
 //! Pure. The routers' copy of the users, which only ever receives a file that they can parse.
 
 use crd::condition_reasons as reason;
-use ring::ClusterVersion;
+use ring::{ClusterVersion, Feature};
 use shard_api::Users;
 
 use super::supplied::Supplied;
@@ -30,11 +30,17 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
     let checked = secret.value(USERS).and_then(|bytes| {
         let users = Users::parse(bytes).map_err(|error| secret.invalid(error))?;
         // A held cluster may have routers of 0.3.0, which do not start with such a role.
-        let is_old = input.cluster.stored_version.is_some_and(|it| it < ClusterVersion::V0_4);
-        match users.first_confined_line().filter(|_| is_old) {
-            Some(line) => Err(secret.invalid(format_args!(
+        let version = input.cluster.stored_version.or(input.cluster.pinned_version);
+        let version = version.unwrap_or(ClusterVersion::NEWEST);
+        if let Some(line) = users.first_confined_line().filter(|_| version < ClusterVersion::V0_4) {
+            return Err(secret.invalid(format_args!(
                 "line {line}: a role that names databases needs spec.clusterVersion \"0.5\""
-            ))),
+            )));
+        }
+        // After a rollback, routers of 0.5.0 would not start with such a line.
+        match users.first_acl_line().zip(version.require(Feature::AclRules).err()) {
+            Some((line, reason)) => Err(secret
+                .invalid(format_args!("line {line}: ACL rules and the role monitor are {reason}"))),
             None => Ok(bytes),
         }
     });

@@ -174,9 +174,10 @@ impl BlockingCommand {
         self.spec.kind == Kind::Write && mode != Mode::Peek
     }
 
-    /// Checks the user's role again, because it may have been lowered during the wait.
-    pub(crate) fn check_rights(&self, rights: Rights) -> Result<(), String> {
-        rights.check(self.spec, &self.command, self.database)
+    /// Checks the user's rights again, because they may have changed during the wait.
+    pub(crate) fn check_rights(&self, rights: &Rights) -> Result<(), String> {
+        let checked = rights.check(self.spec, &self.command, self.database);
+        checked.map_err(|denial| rights.error_for(self.spec, denial))
     }
 
     /// Whether a shard has found nothing for the command.

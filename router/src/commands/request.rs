@@ -1,7 +1,7 @@
 //! Pure. A client's command or transaction, and the slots that it is known to use.
 
 use bytes::Bytes;
-use resp::commands::{CommandSpec, Id, lookup};
+use resp::commands::{CommandSpec, Id, lookup, sorts_by_other_keys};
 use resp::redis::{Transaction, is_function_call};
 use resp::{Command, Limits};
 use ring::KeyHash;
@@ -60,6 +60,14 @@ impl ClientRequest {
         }
     }
 
+    /// Appends a user's rules to each call of a script or function.
+    pub(crate) fn attach_rules(&mut self, rules: &[u8]) {
+        let is_script = |it: &&mut Command| lookup(it.name()).is_some_and(CommandSpec::is_script);
+        for call in self.commands_mut().iter_mut().filter(is_script) {
+            *call = runner::attach_rules(call, rules);
+        }
+    }
+
     /// Whether this is a transaction that does not fit into one command for a shard.
     pub(crate) fn has_too_many_arguments(&self) -> bool {
         /// The arguments of the commands that wrap a transaction, and some to spare.
@@ -108,13 +116,7 @@ pub(crate) fn uses_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool
 
 fn names_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool {
     match id {
-        Id::Sort | Id::SortRo => {
-            let is_pattern = |position: usize| {
-                (command.arg_is(position - 1, "BY") || command.arg_is(position - 1, "GET"))
-                    && command.arg(position).is_some_and(|word| word.contains(&b'*'))
-            };
-            !hash.is_colocated() && (3..command.len()).any(is_pattern)
-        }
+        Id::Sort | Id::SortRo => !hash.is_colocated() && sorts_by_other_keys(command),
         Id::Move | Id::Copy => {
             let Ok(Some((_, database))) = commands::destination(id, command) else { return false };
             database != hash.database && (hash.is_colocated() || hash.colocated.contains(database))

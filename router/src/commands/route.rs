@@ -34,7 +34,7 @@ pub(crate) enum Route {
 /// and `max_keys_bytes` limits the size of a KEYS reply.
 pub(crate) fn route(
     command: &Command,
-    rights: Rights,
+    rights: &Rights,
     hash: KeyHash,
     random: impl FnOnce() -> Point,
     max_keys_bytes: usize,
@@ -46,8 +46,8 @@ pub(crate) fn route(
     if !spec.accepts_arg_count(command.len()) {
         return Route::Refuse(spec.arity_error());
     }
-    if let Err(error) = rights.check(spec, command, hash.database) {
-        return Route::Refuse(error);
+    if let Err(denial) = rights.check(spec, command, hash.database) {
+        return Route::Refuse(rights.error_for(spec, denial));
     }
     match spec.kind {
         Kind::Connection | Kind::Server | Kind::PubSub | Kind::Internal => Route::Local(spec),
@@ -136,7 +136,7 @@ mod tests {
 
     fn check(command: &str) -> String {
         let args: Vec<&str> = command.split(' ').collect();
-        match route(&Command::new(&args), Rights::of(Role::Admin), HASH, || Point(5), 1_000) {
+        match route(&Command::new(&args), &Rights::of(Role::Admin), HASH, || Point(5), 1_000) {
             Route::Local(spec) => format!("local {}", spec.name),
             Route::One { point, writes, .. } => {
                 let position = args.iter().position(|word| Point::of(word.as_bytes()) == point);
@@ -155,7 +155,7 @@ mod tests {
         let hash = KeyHash { colocated: [2].into_iter().collect(), database: 2, ..HASH };
         for line in ["RENAME a b", "MSETNX {a}1 1 {b}1 2", "EVAL script 2 a b", "EVAL script 0"] {
             let command = Command::new(&Vec::from_iter(line.split(' ')));
-            let route = route(&command, Rights::of(Role::Admin), hash, || Point(5), 1_000);
+            let route = route(&command, &Rights::of(Role::Admin), hash, || Point(5), 1_000);
             let Route::One { point, .. } = route else { panic!("{line}: {route:?}") };
             assert_eq!(Some(point.slot()), hash.database_slot(), "{line}");
         }

@@ -13,6 +13,8 @@ use resp::{Command, CommandDecoder, Decoded, Limits};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout_at};
 
+use crate::accounts::Attempt;
+use crate::audit::Caller;
 use crate::data::thread::Thread;
 use crate::user_clients::UserPermit;
 
@@ -40,7 +42,8 @@ pub(super) async fn admit(stream: Stream, thread: &Thread) -> Option<ReservedCli
         Ok(mut stream) => {
             let read = timeout_at(deadline, read_command(&mut stream)).await;
             if let Ok(Some((command, rest))) = read
-                && let Some(permit) = reserve(&command, &stream, thread)
+                && let Ok(Some(permit)) =
+                    timeout_at(deadline, reserve(&command, &stream, thread)).await
             {
                 let mut input = BytesMut::from(&command.raw()[..]);
                 input.extend_from_slice(&rest);
@@ -72,21 +75,18 @@ async fn read_command(stream: &mut Stream) -> Option<(Command, BytesMut)> {
 }
 
 /// Registers the client if `command` logs in an admin for whom the reserve has room.
-fn reserve(command: &Command, stream: &Stream, thread: &Thread) -> Option<UserPermit> {
+async fn reserve(command: &Command, stream: &Stream, thread: &Thread) -> Option<UserPermit> {
     let id = lookup(command.name()).map(|spec| spec.id);
     let id = id.filter(|id| matches!(id, Id::Auth | Id::Hello))?;
-    let check = |name: &[u8], given: &[u8]| {
-        let result = thread.accounts.check(name, given);
-        if result == PasswordCheck::Incorrect {
-            let client = stream.peer_addr().map(|it| net::canonical(it).to_string());
-            let user = thread.accounts.existing(name);
-            thread.router.metrics.failed_logins.record("RESP", &client.unwrap_or_default(), user);
-        }
-        result
+    let (name, password) = Session::credentials_in(id, command)?;
+    let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
+    let caller = Caller { address, protocol: "RESP", ..Caller::default() };
+    let attempt =
+        Attempt { host: caller.host(), name: &name, password: &password, ignores_name: false };
+    let admin = match thread.router.authenticate(attempt, &caller).await {
+        PasswordCheck::Correct(user) if user.rights.role() == Role::Admin => user,
+        _ => return None,
     };
-    let mut session = Session::new(0, String::new(), String::new(), 0).locked();
-    session.execute(id, command, 0, check).ok()?;
-    let admin = session.user().filter(|user| user.rights.role == Role::Admin)?;
     let permit =
         thread.router.reserved_clients.acquire(&admin.name, MAX_RESERVED_CLIENTS_PER_USER)?;
     let limit = thread.config.clients_max.saturating_add(MAX_RESERVED_CLIENTS);

@@ -49,7 +49,7 @@ impl Admission {
     pub(crate) fn admit(&mut self, stream: Stream) {
         let limit = self.worker.thread.config.clients_max;
         if !self.worker.thread.register_client(limit) {
-            if self.worker.thread.accounts.are_required() {
+            if self.worker.thread.router.accounts.are_required() {
                 return self.admit_if_admin(stream);
             }
             self.worker.thread.count_refused_client();

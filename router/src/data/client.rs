@@ -17,7 +17,6 @@ use planted::Bug;
 use resp::Rope;
 use resp::redis::{ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session};
 use router_protocol::MARKER_DATABASE;
-use shard_api::Users;
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
@@ -28,6 +27,7 @@ use crate::routing::wait_reason::WaitReason;
 use crate::user_clients::UserPermit;
 
 mod activity;
+mod audit_trail;
 mod buffers;
 mod connection;
 mod entry;
@@ -51,6 +51,7 @@ mod task;
 mod waiter;
 
 use activity::Activity;
+use audit_trail::AuditTrail;
 use buffers::Buffers;
 pub(crate) use connection::{Connection, Sink};
 pub(crate) use entry::{Order, PipelineEntry, Scope, Timing, Work, full_frame};
@@ -120,6 +121,7 @@ pub(crate) struct ClientState {
     pub(super) waiter: Option<Waiter>,
     pub(super) memory: Memory,
     pub(super) activity: Activity,
+    pub(super) audit: AuditTrail,
     /// Set while CLIENT TRACKING is on.
     pub(super) tracking: Option<Box<Tracking>>,
     /// Whether a reply has arrived that the client caches, although its keys are not tracked.
@@ -140,7 +142,7 @@ impl Client {
             session = session.without_transaction_limit();
         }
         // Only RESP clients log in here; the HTTP layer authenticates its own clients.
-        if is_stream && thread.accounts.are_required() {
+        if is_stream && thread.router.accounts.are_required() {
             session = session.locked();
         }
         if matches!(sink, Sink::Pipeline(_)) {
@@ -162,6 +164,7 @@ impl Client {
             tracking: None,
             has_untracked_reply: false,
             activity: Activity::new(thread.now()),
+            audit: AuditTrail::default(),
             reply_mode: ReplyMode::On,
             departure: Departure::New(0),
         };
@@ -284,14 +287,14 @@ impl Client {
         state.connection.set_limits(state.thread.limits_for(&state.session));
     }
 
-    /// Applies a changed users file. Returns false if the user can no longer log in. The connection
+    /// Applies changed users. Returns false if the user can no longer log in. The connection
     /// then closes after the replies to the commands that it has accepted.
-    pub(crate) fn apply_users(&self, users: &Users) -> bool {
+    pub(crate) fn apply_users(&self) -> bool {
         let state = &mut *self.state.borrow_mut();
         let Some(user) = state.session.user() else { return true };
-        if let Some(rights) = state.thread.accounts.rights_under(users, user) {
+        if let Some(rights) = state.thread.router.accounts.rights_of(user) {
             state.session.set_rights(rights);
-            if state.close_if_namespace_changed() {
+            if state.close_if_channels_changed() {
                 self.wake();
             }
             return true;
@@ -383,6 +386,7 @@ impl ClientState {
             let halt = if_lost.and_then(|halt| halt.after(reply.start()));
             self.connection.halt = self.connection.halt.max(halt);
         }
+        self.audit.finish(self.pipeline.sequence_of(position), reply.start());
         if !self.answers.is_empty() {
             reply = self.add_answers(position, reply);
         }
@@ -407,11 +411,14 @@ impl ClientState {
 
     /// Queues an immediate reply behind the replies to all earlier commands.
     pub(crate) fn push_reply(&mut self, writer: impl FnOnce(&mut BytesMut)) {
-        let errors = &self.thread.counters.errors;
+        let (errors, audit) = (&self.thread.counters.errors, &mut self.audit);
+        let sequence = self.pipeline.sequence_of(self.pipeline.len());
         let writer = |out: &mut BytesMut| {
             let start = out.len();
             writer(out);
-            errors.observe(out.get(start..).unwrap_or_default());
+            let reply = out.get(start..).unwrap_or_default();
+            errors.observe(reply);
+            audit.finish(sequence, reply);
         };
         if self.reply_mode.drops_next() {
             return writer(&mut BytesMut::new());
@@ -441,6 +448,7 @@ impl ClientState {
     /// Disconnects the client, and drops its commands and replies.
     pub(crate) fn close(&mut self) {
         self.accounting().close();
+        self.audit = AuditTrail::default();
     }
 
     /// Whether the requests in flight should no longer start. In particular, a blocking command

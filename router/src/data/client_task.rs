@@ -12,7 +12,7 @@ use net::{Stream, close};
 use renaming::Request;
 use resp::commands::Id;
 use resp::redis::{MARKER_DATABASE, OUTCOME_UNKNOWN, TLS_REQUIRED};
-use resp::{Command, Value};
+use resp::{Command, Value, encode};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -54,8 +54,17 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
 ) {
     let slot = ClientSlot::new(&stream, reserve, &worker.thread);
+    let accounts = &worker.thread.router.accounts;
+    // Boxed, so that its state is freed when it ends.
+    let user = Box::pin(accounts.implicit_user(stream.peer_name().as_deref())).await;
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     client.state.borrow_mut().connection.start_with(input);
+    if let Some(user) = user {
+        let state = &mut *client.state.borrow_mut();
+        if let Err(error) = state.log_in_implicitly(user) {
+            state.push_reply(|out| encode::error(out, &error));
+        }
+    }
     let id = register(&client, worker);
     serve_connection(id, client, slot, Rc::clone(worker)).await;
 }
@@ -117,11 +126,13 @@ async fn end_plaintext(client: Rc<Client>) {
 
 /// Runs a pipeline that arrived over HTTP, and abandons it at the deadline.
 pub(crate) async fn run_pipeline(
-    pipeline: Box<SubmittedPipeline>,
+    mut pipeline: Box<SubmittedPipeline>,
     deadline: Instant,
     worker: &Rc<Worker>,
 ) {
+    let caller = pipeline.caller.take().map(Box::new);
     let client = Client::new(Sink::Pipeline(pipeline), &worker.thread);
+    client.state.borrow_mut().audit.http_caller = caller;
     client.state.borrow_mut().connection.stop_reading();
     let mut running = pin!(run(&client, worker));
     tokio::select! {

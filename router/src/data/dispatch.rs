@@ -34,6 +34,7 @@ mod diagnostics;
 mod documents;
 mod fallback;
 mod local;
+mod login;
 mod marked_read;
 mod order;
 mod plan;
@@ -149,7 +150,11 @@ impl ClientState {
             return;
         }
         let (len, hash) = (command.raw().len(), self.key_hash());
-        let (id, work) = match route_command(&self.thread, &command, self.session.rights(), hash) {
+        let route = route_command(&self.thread, &command, self.session.rights(), hash);
+        if !matches!(route, Route::One { .. }) || self.thread.audited_keys.is_some() {
+            self.audit_route(&route, &command);
+        }
+        let (id, work) = match route {
             Route::Local(spec) if spec.kind == Kind::PubSub => {
                 return self.accept_pubsub(spec, command, ctx);
             }
@@ -215,6 +220,9 @@ impl ClientState {
     }
 
     fn accept_exec(&mut self, mut transaction: Transaction, ctx: &DispatchContext) {
+        if self.thread.audited_keys.is_some() {
+            self.audit_transaction(&transaction);
+        }
         let selected = transaction.selected().filter(|it| *it != self.session.database());
         let mut needs_answers = false;
         for command in &transaction.commands {
@@ -260,10 +268,13 @@ impl ClientState {
     fn accept_script_request(
         &mut self,
         id: Id,
-        request: ClientRequest,
+        mut request: ClientRequest,
         route: Option<Route>,
         ctx: &DispatchContext,
     ) {
+        if let Some(rules) = self.session.rights().script_rules() {
+            request.attach_rules(rules);
+        }
         let position = self.pipeline.len();
         let len = request.n_bytes();
         match self.script_resolver(position).look_up_or_plan(request, route) {
@@ -322,6 +333,7 @@ impl ClientState {
     fn reject(&mut self, command: &Command, error: &str) {
         if let Some(spec) = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal) {
             self.thread.counters.calls.record_rejection(spec.id);
+            self.audit_rejection(spec, command);
         }
         self.push_reply(|out| encode::error(out, error));
     }
@@ -384,6 +396,7 @@ impl ClientState {
             is_no_loop: tracking.is_some_and(|tracking| tracking.is_no_loop),
             is_tracked: tracking.is_some_and(|tracking| tracking.is_caching),
             is_bulk: self.connection.is_pipeline(),
+            has_script_rules: self.session.rights().script_rules().is_some(),
         };
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let is_clients = self.session.database() < DATABASES;
@@ -448,7 +461,7 @@ fn is_kill(command: &Command) -> bool {
 }
 
 #[inline]
-fn route_command(thread: &Thread, command: &Command, rights: Rights, hash: KeyHash) -> Route {
+fn route_command(thread: &Thread, command: &Command, rights: &Rights, hash: KeyHash) -> Route {
     route(command, rights, hash, || Point(OsRng.next_u128()), thread.config.keys_reply_bytes_max)
 }
 

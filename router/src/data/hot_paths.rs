@@ -89,7 +89,7 @@ impl Relay {
     /// Returns the index of the shard that a single-key command is routed to.
     pub fn shard_of(&self, command: &Command) -> Option<u32> {
         let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
-        let rights = Rights::of(Role::Admin);
+        let rights = &Rights::of(Role::Admin);
         match route(command, rights, KeyHash::default(), || Point::MIN, max_keys_bytes) {
             Route::One { point, .. } => {
                 self.worker.owner(point, true).ok().map(|owned| owned.shard)

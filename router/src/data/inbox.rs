@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use resp::Protocol;
-use resp::commands::Role;
 use router_protocol::settings::{SLOW_THRESHOLD, Target};
 use router_protocol::workload::Cancellation;
 use tokio::sync::watch;
@@ -15,6 +14,7 @@ use crate::commands::tracking::invalidation;
 use crate::data::cancellation::cancel_clients;
 use crate::data::client::Client;
 use crate::data::client_task::adopt;
+use crate::data::user_store;
 use crate::data::worker::Worker;
 use crate::peers::Inbox;
 use crate::peers::filter::ClientFilter;
@@ -82,6 +82,10 @@ fn execute(request: &Request, worker: &Worker) -> Response {
             thread.router.settings.update(|record| record.set(target, *micros, now_ms));
             Response::default()
         }
+        Request::StoredUsers(record) => {
+            user_store::adopt(record, worker);
+            Response::default()
+        }
         Request::Users => {
             let mut users = thread.user_meter.rates(Instant::now(), &thread.counters.users);
             for client in worker.connections() {
@@ -114,7 +118,7 @@ fn accept(client: &Client, message: &ClientMessage, worker: &Worker) -> bool {
         }
         ClientMessage::MonitorLines(lines) => {
             let is_monitor = client.state.borrow().activity.is_monitor();
-            let may_monitor = is_monitor && client.state.borrow().session.role() == Role::Admin;
+            let may_monitor = is_monitor && client.state.borrow().session.rights().may_monitor();
             if may_monitor {
                 client.deliver(&Bytes::copy_from_slice(lines.as_bytes()).into());
             }

@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use planted::Bug;
 use resp::Protocol;
-use resp::commands::is_channel_visible;
 use resp::redis::{Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, Request};
@@ -353,10 +352,9 @@ impl Messaging {
     fn deliver(&self, message: &Message) {
         let receives = |client: &&Rc<Client>| {
             let state = client.state.borrow();
-            let databases = state.session.rights().databases;
             // A closed client is still listed, and would cost a copy for each of its patterns.
             state.connection.is_open()
-                && databases.is_none_or(|own| is_channel_visible(&message.channel, own))
+                && state.session.rights().receives(&message.channel, &message.payload)
         };
         for (pattern, clients) in self.subscribers.borrow().matching(message) {
             let (mut resp2, mut resp3) = (None, None);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use transactions::WorkerId;
 
 use crate::Config;
-use crate::accounts::Accounts;
+use crate::audit::KeyFilter;
 use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::ScriptHistory;
 use crate::commands::scripts::SharedScripts;
@@ -39,7 +39,7 @@ pub(crate) struct Thread {
     pub(crate) number: usize,
     pub(crate) id: WorkerId,
     pub(crate) config: Arc<Config>,
-    pub(crate) accounts: Accounts,
+    pub(crate) audited_keys: Option<KeyFilter>,
     pub(crate) router: Arc<RouterState>,
     /// Counters of this thread.
     pub(crate) counters: Arc<Counters>,
@@ -82,7 +82,7 @@ impl Thread {
         Self {
             number,
             id: router.mail.id(number),
-            accounts: Accounts::new(&config),
+            audited_keys: KeyFilter::new(&config.options.audit_keys),
             max_value_bytes: Cell::new(config.value_bytes_max),
             config,
             counters: router.metrics.threads.get(number).cloned().unwrap_or_default(),
@@ -115,7 +115,7 @@ impl Thread {
     /// The databases to which a client is confined, and whether it has private channels.
     #[inline]
     pub(crate) fn databases_of(&self, session: &Session) -> Option<OwnDatabases> {
-        let set = session.rights().databases?;
+        let set = session.rights().databases()?;
         Some(OwnDatabases { set, has_private_channels: self.config.options.private_channels })
     }
 

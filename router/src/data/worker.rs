@@ -13,10 +13,11 @@ use resp::{Command, Value};
 use ring::{ClusterVersion, Point, RangeSet, RingRange};
 use router_protocol::RequestContext;
 use router_protocol::settings::NOTIFICATIONS;
-use shard_api::Users;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::accounts::Directory;
+use crate::audit::Reason;
 use crate::console::statistics;
 use crate::data::cancellation::cancel_clients;
 use crate::data::client::Client;
@@ -65,7 +66,7 @@ pub(crate) struct Worker {
     client_gone: Notify,
     sampler: RefCell<Sampler>,
     /// The users that were last applied to the clients.
-    users: RefCell<Arc<Users>>,
+    users: RefCell<Directory>,
 }
 
 impl Worker {
@@ -81,6 +82,7 @@ impl Worker {
             messaging: Messaging::new(Rc::clone(&thread)),
             monitors: Monitors::new(Rc::clone(&thread)),
             transactions: Transactions::new(Rc::clone(&thread), deliver),
+            users: RefCell::new(thread.router.accounts.directory()),
             thread,
             spawn_rename,
             spawn_catalog_task,
@@ -91,7 +93,6 @@ impl Worker {
             clients: RefCell::default(),
             client_gone: Notify::new(),
             sampler: RefCell::default(),
-            users: RefCell::default(),
         })
     }
 
@@ -153,6 +154,7 @@ impl Worker {
     pub(crate) fn install(&self, table: Arc<Table>) {
         let version = table.document.as_ref().map(|ring| ring.version());
         self.thread.version.set(version.unwrap_or(ClusterVersion::BASELINE));
+        version.into_iter().for_each(|it| self.thread.router.accounts.stored.set_version(it));
         self.thread.is_restoring.set(table.is_restoring);
         let max_value_bytes = ValueLimit::of(&self.thread.config).for_clients(&table);
         if self.thread.max_value_bytes.replace(max_value_bytes) != max_value_bytes {
@@ -220,14 +222,7 @@ impl Worker {
     /// Enforces the timeouts of all shard connections, applies changed users to the clients, and
     /// samples statistics for INFO.
     pub(crate) fn tick(&self) {
-        if let Some(users) = self.thread.accounts.users()
-            && !Arc::ptr_eq(&self.users.replace(Arc::clone(&users)), &users)
-        {
-            let mut removed = Vec::from_iter(self.clients.borrow().values().cloned());
-            removed.retain(|client| !client.apply_users(&users));
-            let busy = removed.iter().filter_map(|client| client.id_if_busy());
-            cancel_clients(busy.collect(), &self.table(), &self.thread);
-        }
+        self.apply_users();
         self.thread.user_meter.tick(Instant::now(), &self.thread.counters.users);
         if invariant::is_enabled() {
             self.clients.borrow().values().for_each(|client| client.check_invariants());
@@ -253,6 +248,23 @@ impl Worker {
         let commands = metrics.sum(|of| &of.commands);
         let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
+    }
+
+    /// Applies the users to the clients, if they have changed.
+    pub(crate) fn apply_users(&self) {
+        let router = &self.thread.router;
+        let users = router.accounts.directory();
+        let previous = self.users.replace(users.clone());
+        if previous.is_same(&users) {
+            return;
+        }
+        if self.thread.number == 0 && !Arc::ptr_eq(&previous.file, &users.file) {
+            router.metrics.audit.record_reload(&previous.file, &users.file);
+        }
+        let mut removed = Vec::from_iter(self.clients.borrow().values().cloned());
+        removed.retain(|client| !client.apply_users());
+        let busy = removed.iter().filter_map(|client| client.id_if_busy());
+        cancel_clients(busy.collect(), &self.table(), &self.thread);
     }
 
     /// Registers a client, so that it is woken on table changes and at shutdown.
@@ -356,8 +368,9 @@ impl Worker {
             ),
             ("total_net_input_bytes", totals.input_bytes.to_string()),
             ("total_net_output_bytes", totals.output_bytes.to_string()),
-            ("acl_access_denied_auth", totals.failed_logins.to_string()),
         ];
+        let refusals = Reason::ALL.into_iter().zip(totals.refusals);
+        stats.extend(refusals.map(|(reason, count)| (reason.info_field(), count.to_string())));
         stats.extend(metrics.transaction_counts().map(|(field, count)| (field, count.to_string())));
         let clients =
             vec![("tracking_clients", metrics.sum(|of| &of.tracking_clients).to_string())];

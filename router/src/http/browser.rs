@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::{HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use resp::commands::{Rights, Role};
+use resp::commands::{Denial, KeyPermission, Rights, Role};
 use resp::redis::{DataType, ErrorKind, cursor_at, parse_cursor, parse_integer};
 use resp::{Command, Value};
 use ring::Point;
@@ -80,6 +80,7 @@ async fn keys(
     }
     let mut names = if cursor == Point::MIN { search.names } else { Vec::new() };
     names.extend(found.names);
+    names.retain(|name| reader.rights.rules().allows_key(name, KeyPermission::R));
     let mut keys = describe(&reader, &names).await?;
     keys.retain(|key| kind.is_none() || key.kind == kind);
     let response = json!({
@@ -99,6 +100,10 @@ async fn prefixes(
     let prefix = query.bytes("prefix").unwrap_or_default();
     let delimiter = query.get("delimiter", "one byte", |it| <[u8; 1]>::try_from(it).ok())?;
     let [delimiter] = delimiter.unwrap_or(*b":");
+    // The estimate rests on a sample of all keys.
+    if !rights.rules().has_all_keys(KeyPermission::R) {
+        return Err(BrowseError::Denied(Denial::Key("*".to_owned())).into());
+    }
     let reader = Reader::open(&api, rights, query.database()?).await?;
     let search = Search::new(reader.hash, prefix, b"*");
     let mut sample = Sample::new(reader.hash, search.scope);

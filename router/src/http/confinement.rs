@@ -1,20 +1,27 @@
-//! Pure. Removes the names of other databases' keys from what a confined user sees.
+//! Pure. Removes the names of keys from the status unless the user may see them.
 
 use rebalance::Status;
-use resp::commands::{Rights, Role};
+use resp::commands::{KeyPermission, Rights, Role};
+use shard_api::KeyName;
 use shard_api::health::{Health, Problem};
 
-const HIDDEN_ERROR: &str = "the details need a role for all databases";
+const HIDDEN_ERROR: &str = "the details need the right to read all keys";
+
+/// Whether the user may be told of this key. A pattern cannot be matched against a truncated name.
+pub(super) fn is_visible(name: &KeyName, rights: &Rights) -> bool {
+    rights.sees_key(name.database, &name.to_bytes())
+        && (!name.truncated || rights.rules().has_all_keys(KeyPermission::Any))
+}
 
 /// Keeps only the user's own keys. Errors are hidden, because one about damage may name any key.
-pub(super) fn filter_status(status: &mut Status, rights: Rights) {
-    if !rights.is_confined() {
+pub(super) fn filter_status(status: &mut Status, rights: &Rights) {
+    if rights.reads_all_keys() {
         return;
     }
-    status.hot_keys.retain(|listed| rights.allows(listed.key.name.database));
-    status.large_keys.retain(|listed| rights.allows(listed.key.name.database));
+    status.hot_keys.retain(|listed| is_visible(&listed.key.name, rights));
+    status.large_keys.retain(|listed| is_visible(&listed.key.name, rights));
     for slot in &mut status.balance.oversized_slots {
-        slot.example.take_if(|name| !rights.allows(name.database));
+        slot.example.take_if(|name| !is_visible(name, rights));
     }
     status.reasons.clear();
     let hide = |error: &mut String| *error = HIDDEN_ERROR.to_owned();
@@ -27,12 +34,12 @@ pub(super) fn filter_status(status: &mut Status, rights: Rights) {
     }
 }
 
-/// A confined user sees the problems as `GET /health` words them. Only an admin sees the names of
-/// other users.
-pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: Rights) {
-    if rights.is_confined() {
+/// A user who may not read all keys sees the problems as `GET /health` words them. Only an admin
+/// sees the names of other users.
+pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: &Rights) {
+    if !rights.reads_all_keys() {
         *problems = Health::of(problems).problems;
-    } else if rights.role < Role::Admin {
+    } else if rights.role() < Role::Admin {
         problems.iter_mut().filter(|it| it.kind.names_user()).for_each(|it| it.remedy.clear());
     }
 }
@@ -40,13 +47,14 @@ pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: Rights) {
 #[cfg(test)]
 mod tests {
     use rebalance::{ListedKey, ShardStatus};
+    use resp::commands::Rules;
     use ring::DatabaseSet;
     use shard_api::health::Kind;
-    use shard_api::{HotKey, KeyName, LargeKey};
+    use shard_api::{HotKey, LargeKey};
 
     use super::*;
 
-    fn shown_to(databases: Option<DatabaseSet>) -> String {
+    fn shown_to(rights: &Rights) -> String {
         let mut status = Status::default();
         for name in [KeyName::new(1, b"mine"), KeyName::new(2, b"theirs")] {
             let key = HotKey { name: name.clone(), commands_per_second: 1, share: 1.0 };
@@ -57,7 +65,6 @@ mod tests {
         status.reasons.push("theirs".into());
         status.shards.push(ShardStatus { error: Some("theirs".into()), ..ShardStatus::default() });
         let mut problems = vec![Problem::new(Kind::HotKey, "theirs", "")];
-        let rights = Rights { role: Role::Read, databases };
         filter_status(&mut status, rights);
         filter_problems(&mut problems, rights);
         serde_json::to_string(&(status, problems)).unwrap()
@@ -65,8 +72,13 @@ mod tests {
 
     #[test]
     fn a_confined_user_sees_only_the_names_of_their_own_keys() {
-        for (databases, expected) in [(None, [2, 5]), (DatabaseSet::parse(b"1"), [2, 0])] {
-            let shown = shown_to(databases);
+        for (rights, expected) in [
+            (Rights::of(Role::Read), [2, 5]),
+            (Rights::confined(Role::Read, DatabaseSet::from_iter([1])), [2, 0]),
+            (Rights::with_rules(Rules::parse("~m* +@all").unwrap()), [2, 0]),
+            (Rights::of(Role::Monitor), [0, 0]),
+        ] {
+            let shown = shown_to(&rights);
             assert_eq!(["mine", "theirs"].map(|name| shown.matches(name).count()), expected);
         }
     }

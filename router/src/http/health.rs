@@ -33,8 +33,8 @@ pub(super) struct Check {
 
 impl Check {
     /// The part of the check that a user may see.
-    pub(super) fn visible_to(mut self: Arc<Self>, rights: Rights) -> Arc<Self> {
-        if rights.role < Role::Admin {
+    pub(super) fn visible_to(mut self: Arc<Self>, rights: &Rights) -> Arc<Self> {
+        if rights.role() < Role::Admin {
             let Self { status, problems } = Arc::make_mut(&mut self);
             if let Some(status) = status {
                 filter_status(status, rights);

@@ -10,11 +10,11 @@ use resp::{Command, Value};
 
 use super::body::{self, ReadError};
 use super::conditions::{Conditions, Guard};
-use super::routes::check_database;
+use super::routes::{check_command, check_database};
 use super::{Api, HttpError};
 
 /// The only database that this API serves.
-const DATABASE: u8 = 0;
+pub(super) const DATABASE: u8 = 0;
 /// The TTL in seconds, in PUT requests and GET responses.
 const TTL_HEADER: &str = "ringkv-ttl";
 
@@ -29,8 +29,7 @@ pub(super) async fn get(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    check_database(rights, DATABASE)?;
-    let key = key(&uri)?;
+    let key = allowed_key(&rights, &uri, |key| Command::new(&[b"GET", key]))?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     let (reply, account) = api.execute(DATABASE, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
     match parse_reply(&reply)? {
@@ -63,8 +62,7 @@ pub(super) async fn put(
     Extension(rights): Extension<Rights>,
     request: Request,
 ) -> Result<Response, HttpError> {
-    check_database(rights, DATABASE)?;
-    let key = key(request.uri())?;
+    let key = allowed_key(&rights, request.uri(), |key| Command::new(&[b"SET", key, b""]))?;
     let conditions = Conditions::of(request.headers()).map_err(bad_request)?;
     let ttl_ms = ttl_ms(request.headers())?.map(|ms| ms.to_string());
     if request.headers().contains_key(header::CONTENT_RANGE) {
@@ -100,11 +98,21 @@ pub(super) async fn delete(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    check_database(rights, DATABASE)?;
-    let key = key(&uri)?;
+    let key = allowed_key(&rights, &uri, |key| Command::new(&[b"DEL", key]))?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     conditional_write(&api, &[b"RINGKV.REMOVE", &key], &conditions).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// The request's key, if the user may run the command that is `equivalent` to the request.
+fn allowed_key(
+    rights: &Rights,
+    uri: &Uri,
+    equivalent: fn(&[u8]) -> Command,
+) -> Result<Vec<u8>, HttpError> {
+    check_database(rights, DATABASE)?;
+    let key = key(uri)?;
+    check_command(rights, &equivalent(&key), DATABASE).map(|()| key)
 }
 
 /// The result of a successful write.

@@ -1,5 +1,5 @@
-//! Shell. Authenticates HTTP clients: `Basic` for any user, or `Bearer` for the default user.
-//! Without logins, checks the host name instead.
+//! Shell. Authenticates HTTP clients: `Basic` or a certificate for any user, or `Bearer` for the
+//! default user. Without logins, checks the host name instead.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderValue};
@@ -8,13 +8,15 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use net::http::PeerAddress;
+use net::http::{CertificateName, PeerAddress};
 use resp::redis::{Announcement, DEFAULT_USER, PasswordCheck, User};
 use shard_api::{HostNames, MAX_SECRET_BYTES, credentials};
 
 use super::routes::forbidden;
 use super::users::UserId;
 use super::{Api, HttpError};
+use crate::accounts::Attempt;
+use crate::audit::{Action, Caller, Class, SUCCEEDED};
 use crate::{Config, Source};
 
 /// Maximum length of the Authorization header, which holds the encoded user and password.
@@ -22,38 +24,43 @@ const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
 
 /// Middleware that authenticates the client if necessary, and adds its user to the request.
 pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    let accounts = &api.0.accounts;
-    let user = if accounts.are_required() {
-        let Some((name, password)) = login(request.headers()) else {
-            return refuse("password required");
-        };
-        let mut outcome = accounts.check(&name, &password);
+    let router = &api.0.router;
+    let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
+    let address = peer.map(|address| address.to_string()).unwrap_or_default();
+    let mut caller = Caller { address, protocol: "HTTP", ..Caller::default() };
+    let user = if !router.accounts.are_required() {
+        User::default()
+    } else if let Some((name, password)) = login(request.headers()) {
         // Clients of the single password may send any name, even after users have been added.
-        if outcome == PasswordCheck::Incorrect && name != DEFAULT_USER.as_bytes() {
-            outcome = accounts.check(DEFAULT_USER.as_bytes(), &password);
-        }
-        match outcome {
+        let attempt =
+            Attempt { host: caller.host(), name: &name, password: &password, ignores_name: true };
+        match router.authenticate(attempt, &caller).await {
             PasswordCheck::Correct(user) => user,
             PasswordCheck::Refused(reason) => return forbidden(reason).into_response(),
-            PasswordCheck::Incorrect => {
-                let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
-                let client = peer.map(|address| address.to_string()).unwrap_or_default();
-                api.0.router.metrics.failed_logins.record(
-                    "HTTP",
-                    &client,
-                    accounts.existing(&name),
-                );
-                return refuse("wrong password");
-            }
+            PasswordCheck::Incorrect => return refuse("wrong password"),
             PasswordCheck::Unavailable => return unavailable(),
         }
-    } else if let Err(problem) = api.0.host_names.check(&request) {
-        return problem.into_response();
     } else {
-        User::DEFAULT
+        let name = request.extensions().get::<CertificateName>().map(|name| name.0.clone());
+        match router.accounts.implicit_user(name.as_deref()).await {
+            Some(user) => user,
+            None => return refuse("password required"),
+        }
     };
+    // A web page could reach a user who needs no password by DNS rebinding.
+    if router.accounts.needs_no_password(&user.name)
+        && let Err(problem) = api.0.host_names.check(&request)
+    {
+        return problem.into_response();
+    }
+    caller.user = user.name.into_owned();
+    if api.0.audits_logins {
+        let login = Action::named(Action::LOGIN);
+        router.metrics.audit.start(caller.clone(), login, Class::Repeated).finish(SUCCEEDED);
+    }
     request.extensions_mut().insert(user.rights);
     request.extensions_mut().insert(UserId(user.id));
+    request.extensions_mut().insert(caller);
     next.run(request).await
 }
 

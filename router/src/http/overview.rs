@@ -20,7 +20,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::timeout;
 
 use super::kv::percent_decode;
-use super::routes::{Routes, check_database};
+use super::routes::{Routes, check_command, check_database};
 use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError, health, status};
 use crate::console::history::{Event, Sample};
@@ -39,12 +39,9 @@ static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
 
 #[inline]
 pub(super) fn routes() -> Routes {
-    Routes::default().confined_route(Method::GET, "/overview", Role::Read, overview).confined_route(
-        Method::GET,
-        "/locate",
-        Role::Read,
-        locate,
-    )
+    Routes::default()
+        .confined_route(Method::GET, "/overview", Role::Monitor, overview)
+        .confined_route(Method::GET, "/locate", Role::Read, locate)
 }
 
 /// The layout of the ring, so that its cost does not grow with the open consoles.
@@ -108,9 +105,9 @@ async fn overview(
     let (check, backup, users) = tokio::join!(
         health::check(&api),
         status::last_backup(&api),
-        users::list(&api, user, rights)
+        users::list(&api, user, &rights)
     );
-    let check = check.visible_to(rights);
+    let check = check.visible_to(&rights);
     let ring = inner.overview.ring(Arc::clone(&inner.tables.borrow()));
     let kubernetes = match &inner.administration {
         Administration::Coordinator(_) => Value::Null,
@@ -128,18 +125,18 @@ async fn overview(
             "name": *HOST_NAME,
             "clients": inner.router.metrics.clients.load(Relaxed),
             "memory": shard_api::memory_usage(),
-            "transactions": status::transactions(&api, rights),
+            "transactions": status::transactions(&api, &rights),
         }),
         kubernetes,
         login: json!({
-            "required": inner.accounts.are_required(),
-            "role": rights.role.as_str(),
-            "databases": rights.databases,
+            "required": inner.router.accounts.are_required(),
+            "role": if rights.script_rules().is_some() { "custom" } else { rights.role().as_str() },
+            "databases": rights.databases(),
         }),
         check: &check,
         backup,
         users,
-        slow_commands: (rights.role == Role::Admin)
+        slow_commands: (rights.role() == Role::Admin)
             .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
@@ -175,7 +172,11 @@ async fn locate(
              {DATABASES}"
         ))
     })?;
-    check_database(rights, database)?;
+    check_database(&rights, database)?;
+    let inspection = inspected.map(|_| inspection(&key));
+    for (_, command) in inspection.iter().flatten() {
+        check_command(&rights, command, database)?;
+    }
     let table = Arc::clone(&api.0.tables.borrow());
     if table.document.is_none() {
         let detail = "the ring is not known yet; try again";
@@ -193,19 +194,25 @@ async fn locate(
         "shard": shard,
         "target": ring.assignment.get(point).filter(|target| Some(target.as_str()) != shard),
     });
-    if inspected.is_some() {
-        let contents = timeout(INSPECT_TIMEOUT, inspect(&api, database, &key)).await;
+    if let Some(commands) = inspection {
+        let contents = timeout(INSPECT_TIMEOUT, inspect(&api, database, commands)).await;
         location["contents"] = contents.ok().flatten().into();
     }
     Ok(Json(location))
 }
 
-/// Returns the type, size and TTL of a key, or `None` if its shard does not tell.
-async fn inspect(api: &Api, database: u8, key: &[u8]) -> Option<Value> {
+/// The commands that read the type, size and TTL of a key, each with its field in the response.
+fn inspection(key: &[u8]) -> [(&'static str, Command); 3] {
+    [("type", "TYPE"), ("bytes", "MEMORY USAGE"), ("ttl_ms", "PTTL")].map(|(field, name)| {
+        (field, Command::new(&Vec::from_iter(name.split(' ').map(str::as_bytes).chain([key]))))
+    })
+}
+
+/// Runs the commands of an [`inspection`]. Returns `None` if the key's shard does not tell.
+async fn inspect(api: &Api, database: u8, commands: [(&str, Command); 3]) -> Option<Value> {
     let mut contents = json!({});
-    for (field, name) in [("type", "TYPE"), ("bytes", "MEMORY USAGE"), ("ttl_ms", "PTTL")] {
-        let words: Vec<&[u8]> = name.split(' ').map(str::as_bytes).chain([key]).collect();
-        let reply = api.execute_in(database, Command::new(&words)).await.ok()?;
+    for (field, command) in commands {
+        let reply = api.execute_in(database, command).await.ok()?;
         contents[field] = match resp::Value::parse(&reply).ok()? {
             resp::Value::Simple(text) => String::from_utf8_lossy(&text).into(),
             resp::Value::Integer(number) if number >= 0 => number.into(),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -20,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::body::{self, ReadError};
 use super::{Api, HttpError, stopping};
+use crate::audit::Caller;
 use crate::data::Request;
 use crate::data::client::{RepliesTooLarge, SubmittedPipeline};
 
@@ -44,6 +46,7 @@ pub(super) struct Options {
 
 pub(super) async fn post(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     options: Result<Query<Options>, QueryRejection>,
     body: Body,
 ) -> Result<Response, HttpError> {
@@ -76,7 +79,8 @@ pub(super) async fn post(
     })??;
     let commands = decode(body, Limits::for_values(value_limit))?;
     let (sender, replies) = oneshot::channel();
-    let pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
+    let mut pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
+    pipeline.caller = Some(caller);
     let permits = [permit].into();
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permits })?;
     let replies = replies.await;

@@ -7,10 +7,13 @@ use axum::http::{Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
-use resp::commands::{Rights, Role};
+use resp::Command;
+use resp::commands::{Denial, Id, Rights, Role, lookup};
 use shard_api::Problem;
 
+use super::audit::Refused;
 use super::{Api, HttpError};
+use crate::audit::Reason;
 
 /// What a route demands of a user.
 #[derive(Clone, Copy)]
@@ -28,7 +31,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Adds a route that refuses confined users. A GET route also serves HEAD.
+    /// Adds a route for users who may read all keys. A GET route also serves HEAD.
     pub(super) fn route<T: 'static>(
         self,
         method: Method,
@@ -39,8 +42,8 @@ impl Routes {
         self.guarded(method, path, Guard { role, admits_confined: false }, handler)
     }
 
-    /// Adds a route that admits confined users. Its handler must call [`check_database`], or leave
-    /// the keys of other databases out of its response.
+    /// Adds a route that admits the others too. Its handler must call [`check_command`], or leave
+    /// the keys that the user may not see out of its response.
     pub(super) fn confined_route<T: 'static>(
         self,
         method: Method,
@@ -87,25 +90,56 @@ async fn authorize(
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
-    let rights = request.extensions().get::<Rights>().copied();
-    let needed = match rights.filter(|rights| rights.role >= guard.role) {
-        None => guard.role.to_string(),
-        Some(rights) if rights.is_confined() && !guard.admits_confined => {
-            format!("{} for all databases", guard.role)
+    let rights = request.extensions().get::<Rights>();
+    let needed = match rights.filter(|rights| rights.role() >= guard.role) {
+        None if guard.role == Role::Admin => "the role admin, or the rules ~* &* +@all".to_owned(),
+        None => format!("the role {}", guard.role),
+        Some(rights) if !rights.reads_all_keys() && !guard.admits_confined => {
+            format!("the role {} for all databases and keys", guard.role)
+        }
+        // The routes that are open to every role show what INFO does.
+        Some(it) if guard.role == Role::Monitor && !it.rules().allows_every_form(Id::Info) => {
+            "the rule +info".to_owned()
         }
         Some(_) => return Ok(next.run(request).await),
     };
-    Err(forbidden(format!("this request needs the role {needed}; log in as a user who has it")))
+    let detail = format!("this request needs {needed}; log in as a user who has that");
+    Err(refused(detail, Reason::Command, None))
 }
 
 /// Fails with 403 unless the user may access this database.
-pub(super) fn check_database(rights: Rights, database: u8) -> Result<(), HttpError> {
-    if rights.allows(database) {
-        return Ok(());
-    }
-    Err(forbidden(format!(
-        "the role {rights} cannot access database {database}; log in as a user who can"
-    )))
+pub(super) fn check_database(rights: &Rights, database: u8) -> Result<(), HttpError> {
+    let own = rights.databases().filter(|own| !own.contains(database));
+    own.map_or(Ok(()), |own| Err(denied(Denial::Database(database, own))))
+}
+
+/// Fails with 403 unless the user may run this command, which does what the request asks for.
+pub(super) fn check_command(
+    rights: &Rights,
+    command: &Command,
+    database: u8,
+) -> Result<(), HttpError> {
+    let spec = lookup(command.name());
+    spec.map_or(Ok(()), |spec| rights.check(spec, command, database).map_err(denied))
+}
+
+pub(super) fn denied(denial: Denial) -> HttpError {
+    let detail = match &denial {
+        Denial::Database(database, own) => {
+            format!("this user has the databases {own}, and cannot access database {database}")
+        }
+        denial => format!("this user {}", denial.predicate()),
+    };
+    let (reason, object) = Reason::of(denial).unzip();
+    refused(
+        format!("{detail}; log in as a user who can"),
+        reason.unwrap_or(Reason::Command),
+        object,
+    )
+}
+
+fn refused(detail: String, reason: Reason, object: Option<String>) -> HttpError {
+    HttpError { refused: Some(Box::new(Refused { reason, object })), ..forbidden(detail) }
 }
 
 pub(super) fn forbidden(detail: String) -> HttpError {

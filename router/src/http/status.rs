@@ -22,7 +22,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 
 use self::record::Record;
-use super::confinement::{filter_problems, filter_status};
+use super::confinement::{filter_problems, filter_status, is_visible};
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::transactions::TransactionStatus;
@@ -40,7 +40,7 @@ mod record;
 
 #[inline]
 pub(super) fn routes() -> Routes {
-    Routes::default().confined_route(Method::GET, "/status", Role::Read, status).route(
+    Routes::default().confined_route(Method::GET, "/status", Role::Monitor, status).route(
         Method::GET,
         "/plan",
         Role::Read,
@@ -127,12 +127,12 @@ async fn status(
         "ring_epoch": table.ring_epoch,
         "complete": table.is_complete(),
         "write_pause": api.0.router.metrics.write_pauses(),
-        "transactions": transactions(&api, rights),
+        "transactions": transactions(&api, &rights),
     });
     let mut problems = problems(&api, Some(&status)).await;
-    filter_status(&mut status, rights);
-    filter_problems(&mut problems, rights);
-    let users = users::list(&api, user, rights).await;
+    filter_status(&mut status, &rights);
+    filter_problems(&mut problems, &rights);
+    let users = users::list(&api, user, &rights).await;
     Ok(Json(StatusResponse { status, problems, router, users }))
 }
 
@@ -179,7 +179,7 @@ fn parse_status(response: &Response<Bytes>) -> Result<Status, HttpError> {
         return serde_json::from_slice(response.body()).map_err(invalid);
     }
     let problem = serde_json::from_slice(response.body()).map_err(invalid)?;
-    Err(HttpError { problem, etag: None })
+    Err(HttpError { problem, etag: None, refused: None })
 }
 
 async fn plan(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
@@ -205,14 +205,14 @@ fn bad_query(error: &QueryRejection, usage: &str) -> HttpError {
 #[cfg(feature = "kubernetes")]
 impl From<rebalance::ChangeError> for HttpError {
     fn from(error: rebalance::ChangeError) -> Self {
-        Self { problem: error.into(), etag: None }
+        Self { problem: error.into(), etag: None, refused: None }
     }
 }
 
 /// Describes this router's transactions, with the contended keys that the user may read.
-pub(super) fn transactions(api: &Api, rights: Rights) -> TransactionStatus {
+pub(super) fn transactions(api: &Api, rights: &Rights) -> TransactionStatus {
     let mut activity = api.0.router.metrics.transactions.lock().clone();
-    activity.contended_keys.retain(|key| rights.allows(key.name.database));
+    activity.contended_keys.retain(|key| is_visible(&key.name, rights));
     TransactionStatus::new(activity)
 }
 
@@ -277,9 +277,9 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
         credentials: Credentials {
             certificates: certificates(api),
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
-            has_users_reload_failed: api.0.accounts.has_reload_failed(),
-            are_users_missing: api.0.accounts.are_users_missing(),
-            unknown_limited_users: api.0.accounts.unknown(api.0.user_clients_max.names()),
+            has_users_reload_failed: api.0.router.accounts.has_reload_failed(),
+            are_users_missing: api.0.router.accounts.are_users_missing(),
+            unknown_limited_users: api.0.router.accounts.unknown(api.0.user_clients_max.names()),
         },
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),
@@ -329,7 +329,7 @@ fn workloads(api: &Api) -> Workloads {
         workloads.shards.insert(name.clone(), shard.activity.workload.clone());
     }
     if !workloads.shards.is_empty() || !workloads.router.is_empty() {
-        workloads.user_names = api.0.accounts.names();
+        workloads.user_names = api.0.router.accounts.names();
     }
     workloads
 }

@@ -27,16 +27,18 @@ pub struct UserStatus {
     pub load: UserLoad,
 }
 
-/// Lists the users that `viewer` may see, the most expensive first. It takes a users file.
-pub(super) async fn list(api: &Api, viewer: UserId, rights: Rights) -> Vec<UserStatus> {
-    if api.0.accounts.users().is_none() {
+/// Lists the users that `viewer` may see, the most expensive first.
+pub(super) async fn list(api: &Api, viewer: UserId, rights: &Rights) -> Vec<UserStatus> {
+    if !api.0.router.accounts.has_users() {
         return Vec::new();
     }
     let deadline = Instant::now() + TIMEOUT;
     let response = api.0.router.peers.request(Request::Users, deadline).await;
-    let mut names = api.0.accounts.names();
-    let visible =
-        response.users.into_iter().filter(|(id, _)| rights.role == Role::Admin || *id == viewer.0);
+    let mut names = api.0.router.accounts.names();
+    let visible = response
+        .users
+        .into_iter()
+        .filter(|(id, _)| matches!(rights.role(), Role::Admin | Role::Monitor) || *id == viewer.0);
     let mut users = Vec::from_iter(
         visible.filter_map(|(id, load)| Some(UserStatus { name: names.remove(&id)?, load })),
     );

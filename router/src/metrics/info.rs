@@ -8,6 +8,7 @@ use resp::redis::CommandStats;
 
 use super::latency::Distribution;
 use super::{Metrics, errors};
+use crate::audit::Reason;
 use crate::console::statistics;
 
 /// The counters that CONFIG RESETSTAT resets, apart from those of single commands.
@@ -16,7 +17,8 @@ pub(crate) struct Totals {
     pub(crate) connections: u64,
     pub(crate) rejected_connections: u64,
     pub(crate) evicted_clients: u64,
-    pub(crate) failed_logins: u64,
+    /// The number for each of [`Reason::ALL`].
+    pub(crate) refusals: [u64; Reason::ALL.len()],
     pub(crate) commands: u64,
     pub(crate) input_bytes: u64,
     pub(crate) output_bytes: u64,
@@ -38,7 +40,6 @@ impl Totals {
             &mut self.connections,
             &mut self.rejected_connections,
             &mut self.evicted_clients,
-            &mut self.failed_logins,
             &mut self.commands,
             &mut self.input_bytes,
             &mut self.output_bytes,
@@ -47,7 +48,7 @@ impl Totals {
             &mut self.expired_keys,
             &mut self.evicted_keys,
         ];
-        named.into_iter().chain(&mut self.errors)
+        named.into_iter().chain(&mut self.errors).chain(&mut self.refusals)
     }
 }
 
@@ -112,7 +113,7 @@ impl Metrics {
             connections: self.sum(|of| &of.clients_accepted),
             rejected_connections: self.sum(|of| &of.clients_refused),
             evicted_clients: self.sum(|of| &of.clients_disconnected),
-            failed_logins: self.failed_logins.total.get(),
+            refusals: self.audit.refusals.lock().totals,
             commands: self.sum(|of| &of.commands),
             input_bytes: self.sum(|of| &of.input_bytes),
             output_bytes: self.sum(|of| &of.output_bytes),

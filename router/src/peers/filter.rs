@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use resp::Command;
-use resp::commands::{Role, arity_error};
+use resp::commands::arity_error;
 use resp::redis::{SYNTAX_ERROR, Session, parse_integer};
 use serde::{Deserialize, Serialize};
 
@@ -40,10 +40,10 @@ impl ClientFilter {
         Self { ids: Some([id].into()), user: Some(user), ..Self::default() }
     }
 
-    /// Parses CLIENT LIST. A caller who is not an admin sees only the connections of their user.
+    /// Parses CLIENT LIST. A reader or a writer sees only the connections of their user.
     pub(crate) fn of_list(command: &Command, caller: &Session) -> Result<Self, ErrorText> {
         check_size(command)?;
-        let user = (caller.role() < Role::Admin).then(|| caller.user_name().to_owned());
+        let user = (!caller.rights().sees_other_users()).then(|| caller.user_name().to_owned());
         let mut filter = Self { user, ..Self::default() };
         match command.len() {
             2 => {}

@@ -38,6 +38,8 @@ pub(crate) enum Request {
     SetSlowThreshold(i64),
     /// Asks for the load of each user.
     Users,
+    /// Applies this record of the stored users. Needs cluster version 0.6.
+    StoredUsers(String),
 }
 
 /// A message for the worker of one client.
@@ -65,6 +67,7 @@ impl Request {
             Self::Deliver { message, .. } => message.n_bytes(),
             Self::List(filter) | Self::Kill { filter, .. } => filter.n_bytes(),
             Self::CancelClients(clients) => size_of_val(clients.as_slice()),
+            Self::StoredUsers(record) => record.len(),
             _ => 0,
         };
         REQUEST_OVERHEAD_BYTES + content_bytes

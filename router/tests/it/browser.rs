@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use serde_json::{Value as Json, json};
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -260,7 +260,7 @@ fn requests_need_the_right_to_read_their_database_and_are_refused_during_a_resto
     let dir = TempDir::new().expect("a directory");
     let path = dir.path().join("users");
     std::fs::write(&path, "shop read:1 secret\n").expect("written");
-    let users = UsersFile::open(path).expect("valid users");
+    let users = UsersFile::open(path, NoPassword::Refused).expect("valid users");
     let world = World::start_with(1, |config| config.users = Some(users));
     let login = [("Authorization", "Basic c2hvcDpzZWNyZXQ=")];
     let status = |path: &str| world.http("GET", path, &login, b"").status;

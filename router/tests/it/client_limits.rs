@@ -1,7 +1,7 @@
 //! Tests of the limits on connections, in a cluster with users.
 
 use router::Config;
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -13,7 +13,7 @@ fn configure_users(config: &mut Config, dir: &TempDir) {
     let path = dir.path().join("users");
     std::fs::write(&path, "ops admin pw\nroot admin pw\nshop write pw\nblog read pw\n")
         .expect("written");
-    config.users = Some(UsersFile::open(path).expect("users"));
+    config.users = Some(UsersFile::open(path, NoPassword::Refused).expect("users"));
 }
 
 fn log_in(world: &World, user: &str) -> Client {

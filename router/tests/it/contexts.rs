@@ -47,6 +47,41 @@ fn a_confined_user_publishes_and_counts_in_its_private_channels() {
     });
 }
 
+/// Lua that tries what the rules of the user `shop` allow and forbid.
+const TRIES: &str = "redis.call('SET', keys[2], 'x') return { \
+    #arguments, \
+    redis.pcall('GET', keys[2] .. 'secret').err:match('secret. key'), \
+    redis.pcall('SET', 'secret', 'x').err:match('secret. key'), \
+    redis.pcall('INCR', keys[2]).err:match('incr. command'), \
+    redis.pcall('PUBLISH', 'billing.a', 'x').err:match('billing.a. channel'), \
+    redis.acl_check_cmd('GET', 'a'), redis.acl_check_cmd('GET', 'secret') }";
+const TRIED: &str = "[0 secret' key secret' key incr' command billing.a' channel 1 nil]";
+
+#[test]
+fn the_rules_of_a_user_hold_in_scripts_and_transactions() {
+    check(&[], |case| {
+        let script = eval(&format!("local keys, arguments = KEYS, ARGV {TRIES}"));
+        let mut client = case.log_in("shop");
+        assert_eq!(case.run(&mut client, &[&script]), TRIED);
+        assert_eq!(case.run(&mut client, &["MULTI", &script, "EXEC"]), format!("[{TRIED}]"));
+    });
+}
+
+#[test]
+fn the_rules_of_a_user_hold_in_functions() {
+    check(&[], |case| {
+        let library = format!(
+            "#!lua name=l\nredis.register_function('f', function(keys, arguments) {TRIES} end)"
+        );
+        assert_eq!(case.admin.call_with(&["FUNCTION", "LOAD", "REPLACE", &library]), "l");
+        // A nominee hands back a call whose library it has not read.
+        for router in &case.cluster.nominees {
+            log_in(router, "ops").call("FUNCTION LIST");
+        }
+        assert_eq!(case.run(&mut case.log_in("shop"), &["FCALL|f|2|$shared|$own"]), TRIED);
+    });
+}
+
 #[test]
 fn the_script_of_a_read_only_role_cannot_write() {
     check(ALL_ROUTES, |case| {

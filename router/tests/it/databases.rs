@@ -1,7 +1,7 @@
 //! SELECT in scripts and transactions.
 
 use router::PipelineOrder;
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -122,7 +122,8 @@ fn a_write_after_select_wakes_and_notifies_the_clients_of_that_database() {
 fn a_confined_user_selects_only_its_own_databases() {
     let dir = TempDir::new().expect("a directory");
     std::fs::write(dir.path().join("users"), "app write:1,2 secret\n").expect("written");
-    let users = UsersFile::open(dir.path().join("users")).expect("valid users");
+    let users =
+        UsersFile::open(dir.path().join("users"), NoPassword::Refused).expect("valid users");
     let world = World::start_with(2, |config| config.users = Some(users));
     let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
     let mut client = world.client();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ring::RingRange;
 use router::{Config, Router};
 use router_protocol::{Hello, feed};
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -148,7 +148,8 @@ fn only_admins_see_other_users_and_a_demoted_monitor_is_disconnected() {
         std::fs::rename(new, dir.path().join("users")).expect("renamed");
     };
     write_users("admin");
-    let users = UsersFile::open(dir.path().join("users")).expect("valid users");
+    let users =
+        UsersFile::open(dir.path().join("users"), NoPassword::Refused).expect("valid users");
     let world = World::start_with(1, |config| config.users = Some(users));
     let [mut app, _worker, mut ops] = ["app", "app", "ops"].map(|user| {
         let mut client = world.client();

@@ -2,7 +2,7 @@
 
 use resp::redis::script_sha;
 use serde_json::Value;
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -15,7 +15,8 @@ const USERS: &str = "app write pw\nother write pw\nops admin pw\n";
 fn start(shard_count: usize) -> (World, TempDir) {
     let dir = TempDir::new().expect("a directory");
     write_users(&dir, USERS);
-    let users = UsersFile::open(dir.path().join("users")).expect("valid users");
+    let users =
+        UsersFile::open(dir.path().join("users"), NoPassword::Refused).expect("valid users");
     let world = World::start_with(shard_count, |config| {
         config.users = Some(users);
         config.options.metrics_user_names = true;

@@ -43,6 +43,7 @@ mod restoring;
 mod scripts;
 mod size_limits;
 mod spanning;
+mod stored_users;
 mod strict_order;
 mod tls;
 mod tracking;

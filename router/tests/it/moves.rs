@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use router::ThreadUse;
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, TIMEOUT, until};
 
@@ -132,7 +132,9 @@ fn moving_clients_keep_their_logins_and_follow_the_users_file() {
     let world = World::start_with(1, |config| {
         config.threads = 4;
         config.options.thread_use = ThreadUse::Cycle;
-        config.users = Some(UsersFile::open(dir.path().join("users")).expect("valid users"));
+        config.users = Some(
+            UsersFile::open(dir.path().join("users"), NoPassword::Refused).expect("valid users"),
+        );
         config.options.max_user_clients = N_CLIENTS.to_string().parse().expect("a limit");
     });
     let mut clients = connect(&world);

@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use shard_api::{Secret, SecretError, Token, UsersFile};
+use shard_api::{NoPassword, Secret, SecretError, Token, UsersFile};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::failure::Failure;
@@ -20,6 +20,8 @@ pub(super) const PRIVATE: u32 = 0o600;
 pub(super) struct SecretPaths {
     pub(super) password: Option<PathBuf>,
     pub(super) users: Option<PathBuf>,
+    /// Whether a user of that file may lack a password.
+    pub(super) no_password: NoPassword,
     pub(super) token: Option<PathBuf>,
 }
 
@@ -43,7 +45,7 @@ impl Secrets {
                 .map_err(|it| unusable("--password-file", it, "--no-password"))?;
         }
         if let Some(path) = &paths.users {
-            UsersFile::open(path.clone())
+            UsersFile::open(path.clone(), paths.no_password)
                 .map_err(|it| unusable("--users-file", it.to_string(), "--no-users"))?;
         }
         let is_token_generated =
@@ -76,7 +78,7 @@ impl Secrets {
 
     /// The options for `ringkv router`.
     pub(super) fn router_options(&self) -> impl Iterator<Item = OsString> {
-        let SecretPaths { password, users, token } = &self.paths;
+        let SecretPaths { password, users, token, .. } = &self.paths;
         let options = option("--password-file", password.as_ref());
         options
             .chain(option("--users-file", users.as_ref()))
@@ -86,7 +88,7 @@ impl Secrets {
     /// The options for `ringkv node`. A shard without a password serves any local Redis client, so
     /// the token stands in for it if the router has users.
     pub(super) fn host_options(&self) -> impl Iterator<Item = OsString> {
-        let SecretPaths { password, users, token } = &self.paths;
+        let SecretPaths { password, users, token, .. } = &self.paths;
         let password = password.as_ref().or(token.as_ref().filter(|_| users.is_some()));
         option("--password-file", password).chain(option("--token-file", token.as_ref()))
     }

@@ -47,7 +47,7 @@ const SLOW_START_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct RunOptions {
     /// The HTTP listen address. Redis clients use the same IP address.
     pub(super) public: SocketAddr,
-    /// Whether the router needs `--no-password` to listen on that address.
+    /// Whether the router needs `--no-password` to listen on that address, or for `nopass`.
     pub(super) may_be_open: bool,
     pub(super) discovery: DiscoveryOptions,
     /// The coordinator's port, or 0 for any free port.

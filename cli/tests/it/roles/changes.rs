@@ -67,7 +67,7 @@ fn passwords_are_changed_without_errors() {
 #[test]
 fn removing_a_user_or_changing_a_role_applies_to_open_connections() {
     let cluster = Cluster::start("");
-    let [mut reader, mut writer, mut admin] = Role::ALL.map(|role| cluster.client(role));
+    let [mut reader, mut writer, mut admin] = Role::WITH_KEYS.map(|role| cluster.client(role));
 
     cluster.write("users", &format!("{USERS}other pw-misplaced read\n"));
     until("the error is logged", || cluster.local.output().contains("line 4: the second field"));

@@ -9,10 +9,12 @@ use resp::redis::may_be_queued;
 use super::{Client, Cluster, WireReplies as _};
 
 mod confined;
+mod dry_run;
 
 /// In these commands, `{k}s` is a string, `{k}t` a string with a TTL, `{k}h` a hash whose field
 /// `t` has a TTL, and `{k}n` is absent. Each key command of [`WRITE`] changes one of them.
 const READ: &str = "\
+    acl cat; acl genpass; xgroup help; \
     acl whoami; acl help; auth read pw-read; bitcount {k}s; bitfield_ro {k}s GET u8 0; \
     bitpos {k}s 1; client getname; client getredir; client help; client id; client info; \
     client list; client no-evict on; client no-touch on; client reply on; \
@@ -110,9 +112,9 @@ const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 
 /// Each command line, with the role that it needs and its row in the table.
 fn cases() -> impl Iterator<Item = (&'static str, Role, &'static CommandSpec)> {
-    let lines = [READ, WRITE, ADMIN].into_iter().zip(Role::ALL);
-    let lines = lines.chain([READ_COLLECTIONS, WRITE_COLLECTIONS].into_iter().zip(Role::ALL));
-    let lines = lines.chain([READ_DOCUMENTS, WRITE_DOCUMENTS].into_iter().zip(Role::ALL));
+    let lines = [READ, WRITE, ADMIN].into_iter().zip(Role::WITH_KEYS);
+    let lines = lines.chain([READ_COLLECTIONS, WRITE_COLLECTIONS].into_iter().zip(Role::WITH_KEYS));
+    let lines = lines.chain([READ_DOCUMENTS, WRITE_DOCUMENTS].into_iter().zip(Role::WITH_KEYS));
     let lines = lines.flat_map(|(lines, role)| lines.split("; ").map(move |line| (line, role)));
     lines.map(|(line, role)| {
         let name = line.split(' ').next().expect("a name");
@@ -195,19 +197,19 @@ fn every_command_and_open_subcommand_has_an_expected_role() {
     let public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal);
     let decided: BTreeSet<&str> = cases().map(|(_, _, spec)| spec.name).collect();
     assert_eq!(decided, public.map(|spec| spec.name).collect());
-    for spec in COMMANDS {
-        for subcommand in spec.open_subcommands() {
-            let start = format!("{} {subcommand}", spec.name);
-            let is_listed = |line: &str| line.to_lowercase().starts_with(&start);
-            assert!(READ.split("; ").any(is_listed), "{start}");
-        }
+    // Where the subcommands differ, each one that a reader may run must have been considered.
+    let mixed = COMMANDS.iter().filter(|spec| !Role::Read.rules().allows_every_form(spec.id));
+    for operation in mixed.flat_map(CommandSpec::subcommands) {
+        let start = operation.to_string().replace('|', " ");
+        let is_listed = READ.split("; ").any(|line| line.to_lowercase().starts_with(&start));
+        assert_eq!(is_listed, Role::Read.rules().allows(operation), "{start}");
     }
 }
 
 #[test]
 fn each_role_runs_exactly_its_commands() {
     let mut fixture = Fixture::start();
-    for role in Role::ALL {
+    for role in Role::WITH_KEYS {
         for (line, needed, spec) in cases() {
             let reply = fixture.cluster.client(role).send(&fixture.arguments(&[], line));
             let (is_allowed, context) = (role >= needed, format!("{role}: {line}: {reply}"));

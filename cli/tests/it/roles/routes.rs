@@ -1,6 +1,8 @@
 //! Every HTTP route as each role, and the internal ports, which accept no user.
 
-use resp::commands::Role::{self, Admin, Read, Write};
+use std::thread;
+
+use resp::commands::Role::{self, Admin, Monitor, Read, Write};
 
 use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
@@ -13,8 +15,8 @@ const ROUTES: [(&str, Role, u16); 31] = [
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
     ("POST /pipeline", Admin, 200),
-    ("GET /status", Read, 200),
-    ("GET /overview", Read, 200),
+    ("GET /status", Monitor, 200),
+    ("GET /overview", Monitor, 200),
     ("GET /locate", Read, 400),
     ("GET /keys", Read, 200),
     ("GET /keys/prefixes", Read, 200),
@@ -62,7 +64,7 @@ fn every_route_has_an_expected_role() {
 #[test]
 fn each_role_reaches_exactly_its_routes() {
     let cluster = Cluster::start("");
-    for role in Role::ALL {
+    for role in Role::WITH_KEYS {
         let login = basic(&format!("{role}:pw-{role}"));
         for (route, needed, if_allowed) in ROUTES {
             let (status, body) = request(cluster.local.http, &login, &line_of(route), BODY);
@@ -73,13 +75,23 @@ fn each_role_reaches_exactly_its_routes() {
         assert_eq!(request(cluster.local.http, &login, "HEAD /status", "").0, 200);
     }
     let wrong = ["read:pw-admin", "nobody:pw-admin", "default:", "default:pw-admin"].map(basic);
-    for (route, _, _) in ROUTES {
-        let send = |login: &str| request(cluster.local.http, login, &line_of(route), BODY);
-        let refusal = send("Bearer pw-admin");
-        assert_eq!((refusal.0, send("").0), (401, 401), "{route}");
-        // The response does not reveal whether the user exists.
-        assert!(wrong.iter().all(|login| send(login) == refusal), "{route}");
-    }
+    let port = cluster.local.http;
+    let check = move |route: &str| {
+        let send = |login: &str| request(port, login, &line_of(route), BODY);
+        assert_eq!(send("").0, 401, "{route}");
+        send("Bearer pw-admin")
+    };
+    // Repeated failures are slowed, so they wait side by side.
+    thread::scope(|scope| {
+        for (route, _, _) in ROUTES {
+            scope.spawn(move || assert_eq!(check(route).0, 401, "{route}"));
+        }
+        for login in &wrong {
+            // The response does not reveal whether the user exists.
+            let send = move || request(port, login, "GET /status", "");
+            scope.spawn(move || assert_eq!(send(), check("GET /status"), "{login}"));
+        }
+    });
     for open in ["GET /", "GET /console/main.js", "GET /healthz", "GET /readyz", "GET /metrics"] {
         assert_eq!(request(cluster.local.http, "", open, "").0, 200, "{open}");
     }

@@ -8,5 +8,7 @@ mod url;
 
 pub use client::{HttpClient, HttpError, MAX_RESPONSE_BYTES};
 pub use security::{Security, TLS_REQUIRED_TITLE};
-pub use server::{Encrypted, PeerAddress, serve, serve_scrapers, serve_with_half_close};
+pub use server::{
+    CertificateName, Encrypted, PeerAddress, serve, serve_scrapers, serve_with_half_close,
+};
 pub use url::{address_of, base_url, is_https, url_of, without_scheme};

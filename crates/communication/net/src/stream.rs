@@ -41,6 +41,11 @@ impl Stream {
         matches!(self, Self::Tls(_))
     }
 
+    /// The common name in the certificate that the peer has presented, and that has been verified.
+    pub fn peer_name(&self) -> Option<String> {
+        if let Self::Tls(stream) = self { stream.peer_name() } else { None }
+    }
+
     /// Whether written bytes are waiting for a flush. Always false without TLS.
     #[inline]
     pub fn needs_flush(&self) -> bool {

@@ -44,7 +44,10 @@ pub use statistics::{
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;
 pub use usage::{ProcessMetrics, memory_usage, memory_with_children, process_usage};
-pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};
+pub use users::{
+    Account, AccountError, LineError, MAX_USERS_FILE_BYTES, NoPassword, Users, UsersError,
+    UsersRecord,
+};
 pub use users_file::{UsersFile, UsersFileError};
 pub use view::{RangeClaim, ShardView};
 pub use watchdog::{MAX_UNRESPONSIVE, Watchdog};

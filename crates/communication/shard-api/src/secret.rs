@@ -44,7 +44,7 @@ impl SecretFile {
             return PasswordCheck::Incorrect;
         }
         match Secret::read(&self.0) {
-            Ok(secret) if secret.matches(given) => PasswordCheck::Correct(User::DEFAULT),
+            Ok(secret) if secret.matches(given) => PasswordCheck::Correct(User::default()),
             Ok(_) => PasswordCheck::Incorrect,
             Err(error) => {
                 tracing::warn!(%error, "cannot authenticate clients");
@@ -290,10 +290,10 @@ mod tests {
         assert!(SecretFile::new(path.clone()).is_err());
         std::fs::write(&path, "old\n").expect("written");
         let file = SecretFile::new(path.clone()).expect("a secret");
-        assert_eq!(file.check(b"default", b"old"), PasswordCheck::Correct(User::DEFAULT));
+        assert_eq!(file.check(b"default", b"old"), PasswordCheck::Correct(User::default()));
         std::fs::write(&path, "new\n").expect("written");
         assert_eq!(file.check(b"default", b"old"), PasswordCheck::Incorrect);
-        assert_eq!(file.check(b"default", b"new"), PasswordCheck::Correct(User::DEFAULT));
+        assert_eq!(file.check(b"default", b"new"), PasswordCheck::Correct(User::default()));
         assert_eq!(file.check(b"other", b"new"), PasswordCheck::Incorrect);
         std::fs::remove_file(&path).expect("removed");
         assert_eq!(file.check(b"default", b"new"), PasswordCheck::Unavailable);

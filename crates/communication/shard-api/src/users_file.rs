@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::users::{MAX_USERS_FILE_BYTES, Users};
+use crate::users::{MAX_USERS_FILE_BYTES, NoPassword, Users};
 
 /// How often the file is read. A change takes up to two intervals to apply.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,6 +19,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub struct UsersFile {
     path: PathBuf,
+    no_password: NoPassword,
     users: watch::Sender<Arc<Users>>,
     has_reload_failed: Arc<AtomicBool>,
 }
@@ -40,10 +41,11 @@ impl UsersFile {
     ///
     /// # Errors
     /// Fails if the file cannot be read or is invalid.
-    pub fn open(path: PathBuf) -> Result<Self, UsersFileError> {
-        let users = parse(&path, &read(&path)?)?;
+    pub fn open(path: PathBuf, no_password: NoPassword) -> Result<Self, UsersFileError> {
+        let users = parse(&path, &read(&path)?, no_password)?;
         Ok(Self {
             path,
+            no_password,
             users: watch::Sender::new(Arc::new(users)),
             has_reload_failed: Arc::default(),
         })
@@ -52,6 +54,11 @@ impl UsersFile {
     /// The current users. The pointer changes only when they do.
     pub fn users(&self) -> Arc<Users> {
         Arc::clone(&self.users.borrow())
+    }
+
+    /// Whether a user may lack a password.
+    pub const fn no_password(&self) -> NoPassword {
+        self.no_password
     }
 
     /// Whether the file is missing or invalid, so that the previous users are still in use.
@@ -81,7 +88,7 @@ impl UsersFile {
         }
         observed.n_reads = observed.n_reads.saturating_add(1);
         if observed.n_reads == 2 {
-            let users = contents.and_then(|bytes| parse(&self.path, &bytes));
+            let users = contents.and_then(|bytes| parse(&self.path, &bytes, self.no_password));
             self.has_reload_failed.store(users.is_err(), Relaxed);
             let users = users?;
             if users != *self.users() {
@@ -106,8 +113,8 @@ fn read(path: &Path) -> Result<Vec<u8>, UsersFileError> {
     read().map_err(|error| UsersFileError(format!("cannot read {}: {error}", path.display())))
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Users, UsersFileError> {
-    Users::parse(bytes)
+fn parse(path: &Path, bytes: &[u8], no_password: NoPassword) -> Result<Users, UsersFileError> {
+    Users::parse_with(bytes, no_password)
         .map_err(|error| UsersFileError(format!("{} is invalid: {error}", path.display())))
 }
 
@@ -121,10 +128,11 @@ mod tests {
     fn only_stable_and_valid_contents_are_applied() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("users");
-        assert!(UsersFile::open(path.clone()).is_err());
-        assert!(UsersFile::open(dir.path().into()).is_err());
+        assert!(UsersFile::open(path.clone(), NoPassword::Refused).is_err());
+        assert!(UsersFile::open(dir.path().into(), NoPassword::Refused).is_err());
         fs::write(&path, "ann read a").expect("written");
-        let (file, mut observed) = (UsersFile::open(path.clone()).unwrap(), Observed::default());
+        let (file, mut observed) =
+            (UsersFile::open(path.clone(), NoPassword::Refused).unwrap(), Observed::default());
         let (read, write) = (Some(Role::Read), Some(Role::Write));
         for (contents, role, error) in [
             (Some(""), read, None),
@@ -143,7 +151,7 @@ mod tests {
                 None => drop(fs::remove_file(&path)),
             }
             let reported = file.reload(&mut observed).err().map(|error| error.to_string());
-            assert_eq!(file.users().role("ann"), role, "{contents:?}");
+            assert_eq!(file.users().get("ann").map(|it| it.rights().role()), role, "{contents:?}");
             assert_eq!(reported.is_some(), error.is_some(), "{reported:?}");
             assert!(reported.unwrap_or_default().contains(error.unwrap_or_default()));
             assert!(error.is_none() || file.has_reload_failed());

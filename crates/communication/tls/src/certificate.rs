@@ -87,6 +87,28 @@ impl Certificate {
     }
 }
 
+/// The common name in the subject of a certificate, unless it has several or none.
+pub fn common_name(der: &[u8]) -> Option<String> {
+    const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+    let mut names = Vec::new();
+    let mut read_attribute = |attribute: BERReader<'_, '_>| {
+        attribute.read_sequence(|fields| {
+            let (kind, value) = (fields.next().read_oid()?, fields.next().read_tagged_der()?);
+            if *kind.components() == COMMON_NAME {
+                names.push(value);
+            }
+            Ok(())
+        })
+    };
+    let subject = Certificate::from_der(der).ok()?.subject;
+    yasna::parse_der(&subject, |name| {
+        name.read_sequence_of(|part| part.read_set_of(&mut read_attribute))
+    })
+    .ok()?;
+    let [name] = names.as_slice() else { return None };
+    name.as_str().map(str::to_owned)
+}
+
 /// Reads a TBSCertificate (RFC 5280, section 4.1).
 fn read_signed_part(reader: BERReader<'_, '_>, der: &[u8]) -> ASN1Result<Certificate> {
     reader.read_sequence(|fields| {

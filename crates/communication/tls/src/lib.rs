@@ -17,7 +17,7 @@ mod settings;
 mod verifier;
 
 pub use authority::{Authority, Identity};
-pub use certificate::{Certificate, Validity, certificates};
+pub use certificate::{Certificate, Validity, certificates, common_name};
 pub use check::check;
 pub use error::{Cause, Error};
 pub use files::{

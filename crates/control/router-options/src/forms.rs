@@ -75,13 +75,20 @@ pub(crate) use declare;
 
 /// The text of an option in `--help`.
 pub(crate) fn help(doc: &str, default: &impl Serialize) -> String {
-    format!("{} [default: {}]", doc.trim().trim_end_matches('.'), text(default))
+    let doc = doc.trim().trim_end_matches('.');
+    match text(default).as_str() {
+        "" => doc.to_owned(),
+        default => format!("{doc} [default: {default}]"),
+    }
 }
 
 /// The text of a field in `kubectl explain`.
 #[cfg(feature = "kubernetes")]
 pub(crate) fn description(doc: &str, default: &impl Serialize) -> String {
-    format!("{} Defaults to {}.", doc.trim(), text(default))
+    match text(default).as_str() {
+        "" => doc.trim().to_owned(),
+        default => format!("{} Defaults to {default}.", doc.trim()),
+    }
 }
 
 /// The schema of an enum, without its hidden values.

@@ -46,6 +46,21 @@ forms::declare! {
         #[arg(help_heading = "Monitoring", value_name = "BOOL", num_args = 0..=1)]
         #[arg(value_parser = BoolishValueParser::new(), default_missing_value = "true")]
         metrics_user_names: bool = false,
+
+        /// Log a client in as the user whom the common name of its certificate names.
+        #[arg(help_heading = "Security", value_name = "BOOL", num_args = 0..=1)]
+        #[arg(value_parser = BoolishValueParser::new(), default_missing_value = "true")]
+        certificate_logins: bool = false,
+
+        /// Add successful logins to the audit log.
+        #[arg(help_heading = "Security", value_name = "BOOL", num_args = 0..=1)]
+        #[arg(value_parser = BoolishValueParser::new(), default_missing_value = "true")]
+        audit_logins: bool = false,
+
+        /// Add writes to the keys that match this pattern to the audit log.
+        #[arg(help_heading = "Security", value_name = "PATTERN")]
+        #[schemars(length(max = 1024))]
+        audit_keys: String = String::new(),
     }
     others {
         /// Maximum number of connections of one user to each router, or 0 for no limit: N for every

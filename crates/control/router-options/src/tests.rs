@@ -17,7 +17,7 @@ fn parse(argument: &str) -> RouterOptions {
 fn the_default_in_the_help_is_the_one_in_effect() {
     for option in command().get_arguments() {
         let help = option.get_help().expect("a description").to_string();
-        let (_, default) = help.trim_end_matches(']').split_once(" [default: ").expect(&help);
+        let default = help.trim_end_matches(']').split_once(" [default: ").map_or("", |it| it.1);
         let given = parse(&format!("--{}={default}", option.get_long().expect("a flag")));
         assert_ne!(given, RouterOptions::default(), "{option}");
         assert_eq!(OptionValues::from(given), OptionValues::default(), "{option}");
@@ -43,7 +43,8 @@ fn the_flag_of_a_field_accepts_what_its_schema_allows() {
         if schema["type"][0] == "boolean" {
             values.extend([true, false].map(Value::from));
         }
-        assert!(!values.is_empty(), "give {field} a range, or list its words: {schema}");
+        values.extend(schema["maxLength"].as_u64().map(|it| "x".repeat(it as usize).into()));
+        assert!(!values.is_empty(), "give {field} a limit, or list its words: {schema}");
         for value in values {
             let fields: OptionFields =
                 serde_json::from_value(json!({ field: value })).expect(field);

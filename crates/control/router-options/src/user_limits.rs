@@ -32,7 +32,7 @@ impl std::error::Error for InvalidUserLimits {}
 impl UserLimits {
     /// The limit of this user, if there is one.
     pub fn of(&self, user: &User) -> Option<usize> {
-        let general = (user.rights.role != Role::Admin).then_some(self.others);
+        let general = (user.rights.role() != Role::Admin).then_some(self.others);
         self.named.get(&*user.name).copied().or(general).filter(|limit| *limit > 0)
     }
 
@@ -92,7 +92,7 @@ mod tests {
             ("ops", Role::Admin, None),
             ("a=b", Role::Admin, Some(7)),
         ] {
-            let user = User { name: name.into(), rights: Rights::of(role), ..User::DEFAULT };
+            let user = User { name: name.into(), rights: Rights::of(role), ..User::default() };
             assert_eq!(limits.of(&user), expected, "{name}");
         }
         assert_eq!(String::from(limits), "100,a=b=7,free=0,shop=500");

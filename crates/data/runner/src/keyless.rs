@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{CommandSpec, Id};
+use resp::commands::{CommandSpec, Denial, Id};
 use resp::redis::{NOT_AN_INTEGER, REDIS_VERSION, Reply, parse_database, parse_integer};
 
 use crate::backend::Backend;
@@ -27,7 +27,8 @@ pub(crate) fn select(
     limits: Limits,
 ) -> Result<Reply, CommandError> {
     if let Some(own) = backend.context().databases {
-        spec.check_confinement(command, own.set, backend.hash().database)?;
+        spec.check_confinement(command, own.set, backend.hash().database)
+            .map_err(Denial::into_error)?;
     }
     let database = parse_database(command.arg(1).unwrap_or_default())?;
     // Listings have no keys by which they could be refused.

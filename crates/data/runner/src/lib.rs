@@ -17,6 +17,7 @@ mod request;
 mod script;
 mod supervisor;
 mod time_limit;
+mod user_rules;
 
 pub use attempt::{Found, attempt};
 pub use backend::Backend;
@@ -32,3 +33,4 @@ pub use request::{Body, FullDatabase, Request};
 pub use script::Scripts;
 pub use supervisor::Supervisor;
 pub use time_limit::TimeLimit;
+pub use user_rules::attach_rules;

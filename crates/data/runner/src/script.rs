@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, check_key_length, lookup, missing_feature};
+use resp::commands::{
+    CommandSpec, Denial, Id, Kind, Rules, check_key_length, lookup, missing_feature,
+};
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
 };
@@ -23,6 +25,7 @@ use crate::libraries::LibraryCache;
 use crate::limits::Limits;
 use crate::local_interpreter::LocalInterpreter;
 use crate::supervisor::{Source, Supervisor};
+use crate::user_rules::RulesCache;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -35,6 +38,7 @@ const MAX_SEARCHED_KEYS: usize = 16;
 pub struct Scripts {
     interpreter: LocalInterpreter,
     libraries: LibraryCache,
+    rules: RulesCache,
     supervisor: Arc<Supervisor>,
     /// The time that the current request's earlier scripts have used.
     used: Duration,
@@ -50,6 +54,8 @@ struct Run<'a, B> {
     database: u8,
     limits: Limits,
     read_only: bool,
+    /// The ACL rules of the caller, unless a role says all about a script.
+    rules: Option<Arc<Rules>>,
     /// The time that is left if the script has a penalty or is on trial.
     own_limit: Duration,
     /// Why the script was aborted, if the cause lies outside the interpreter.
@@ -64,6 +70,7 @@ impl Scripts {
         Self {
             interpreter: LocalInterpreter::default(),
             libraries: LibraryCache::default(),
+            rules: RulesCache::default(),
             supervisor,
             used: Duration::ZERO,
             trial_limit: None,
@@ -99,7 +106,8 @@ impl Scripts {
             Id::FCall | Id::FCallRo => {
                 let (library, name) = self.libraries.find(command, backend.library_source())?;
                 let function = library.function(name).ok_or(NO_SUCH_FUNCTION)?;
-                let [keys, arguments] = split_words(command, "ERR Bad number of keys provided")?;
+                let [keys, arguments] =
+                    split_words(command, backend, "ERR Bad number of keys provided")?;
                 let read_only = is_read_only(spec, Some(function.is_read_only()))?;
                 let function = FunctionCall { library: &library, function, keys, arguments };
                 let source = Source::Function(Bytes::copy_from_slice(name));
@@ -120,7 +128,7 @@ impl Scripts {
         backend: &mut impl Backend,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
-        let [keys, arguments] = split_words(call.command, NOT_AN_INTEGER)?;
+        let [keys, arguments] = split_words(call.command, backend, NOT_AN_INTEGER)?;
         let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(text));
         let read_only = is_read_only(call.spec, no_writes)?;
         let script = Script { text, keys, arguments };
@@ -133,13 +141,15 @@ impl Scripts {
     /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
     fn interpret(
         &mut self,
-        Call { keys, .. }: Call<'_>,
+        Call { command, keys, .. }: Call<'_>,
         source: Source,
         read_only: bool,
         backend: &mut impl Backend,
         limits: Limits,
         body: impl FnOnce(&mut Interpreter, usize, &mut dyn Host) -> Result<Reply, String>,
     ) -> Result<Reply, CommandError> {
+        let rules =
+            backend.context().has_script_rules.then(|| self.rules.of(command)).transpose()?;
         let max_time = limits.max_transaction_time;
         let script =
             self.supervisor.start_script(*backend.context(), source, &self.interpreter.progress)?;
@@ -157,6 +167,7 @@ impl Scripts {
             declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, allows_prefix: false, ..limits },
             read_only,
+            rules,
             own_limit,
             aborted: None,
             refusal: None,
@@ -197,11 +208,13 @@ impl Scripts {
 /// Returns the keys and the other arguments of a script.
 fn split_words<'a>(
     command: &'a Command,
+    backend: &impl Backend,
     not_a_number: &'static str,
 ) -> Result<[Vec<&'a [u8]>; 2], &'static str> {
     let n_keys = command.arg(2).and_then(parse_integer).ok_or(not_a_number)?;
     let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
-    let mut args = command.args().skip(3);
+    let n_words = command.len() - usize::from(backend.context().has_script_rules);
+    let mut args = command.args().take(n_words).skip(3);
     if n_keys > args.len() {
         return Err("ERR Number of keys can't be greater than number of args");
     }
@@ -221,6 +234,13 @@ fn is_read_only(spec: &CommandSpec, no_writes: Option<bool>) -> Result<bool, &'s
 impl<B: Backend> Host for Run<'_, B> {
     fn time_limit(&self) -> Option<Duration> {
         Some(self.own_limit.min(self.backend.max_time()))
+    }
+
+    fn allows(&self, command: &Command) -> Option<bool> {
+        let (rules, spec) = (self.rules.as_ref()?, lookup(command.name())?);
+        let is_inside =
+            |own| spec.check_confinement(command, own, self.backend.hash().database).is_ok();
+        Some(rules.check(spec, command).is_ok() && rules.databases().is_none_or(is_inside))
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {
@@ -245,6 +265,9 @@ impl<'a, B: Backend> Run<'a, B> {
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
+        if let Some(rules) = &self.rules {
+            rules.check(spec, command).map_err(denied)?;
+        }
         match spec.id {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
@@ -262,7 +285,8 @@ impl<'a, B: Backend> Run<'a, B> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if let Some(own) = self.backend.context().databases {
-            spec.check_confinement(command, own.set, self.backend.hash().database)?;
+            spec.check_confinement(command, own.set, self.backend.hash().database)
+                .map_err(Denial::into_error)?;
         }
         let reply = if spec.kind == Kind::PubSub {
             self.backend.publish(spec.id, command, self.limits)
@@ -298,6 +322,15 @@ impl<'a, B: Backend> Run<'a, B> {
         let mut keys = Vec::new();
         collect_keys(command, spec, hash, &mut keys)?;
         Ok(Cow::Owned(keys))
+    }
+}
+
+/// As in Redis, a script can catch the error, and keeps its earlier writes if it does not.
+#[cold]
+fn denied(denial: Denial) -> String {
+    match denial {
+        Denial::UnknownSubcommand(error) => error,
+        denial => format!("ERR ACL failure in script: this user {}", denial.predicate()),
     }
 }
 

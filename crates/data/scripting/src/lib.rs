@@ -38,6 +38,12 @@ pub trait Host {
     /// An `Err` aborts the script, and holds the text of the error reply.
     fn call(&mut self, command: Command) -> Result<Reply, String>;
 
+    /// For `redis.acl_check_cmd`, whether the caller may run `command`. `None` if the caller has a
+    /// role instead of rules.
+    fn allows(&self, _command: &Command) -> Option<bool> {
+        None
+    }
+
     /// Asked at the start and after each call. A result replaces the script's CPU time limit.
     fn time_limit(&self) -> Option<Duration> {
         None

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use resp::redis::{DATABASES, FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE};
+use resp::redis::{DATABASES, FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, USERS_KEY};
 use ring::{Point, RangeMap, RangeSet, RingRange};
 
 use super::{RecordHeader, RecordKey, StoreError};
@@ -19,8 +19,8 @@ const ALL: u8 = u8::MAX;
 pub enum Scope {
     /// The keys of one database.
     Database(u8),
-    /// The keys of all the clients' databases, and the markers other than the lineage and the
-    /// functions. Without its markers, an emptied cluster can be the target of another restore.
+    /// The keys of all the clients' databases, and the markers other than the lineage, the
+    /// functions and the users. Without them, an emptied cluster can take another restore.
     All,
 }
 
@@ -30,7 +30,9 @@ impl Scope {
         match self {
             Self::Database(selected) => database == selected,
             Self::All if database == MARKER_DATABASE => {
-                !name.starts_with(LINEAGE_PREFIX.as_bytes()) && name != FUNCTIONS_KEY.as_bytes()
+                !name.starts_with(LINEAGE_PREFIX.as_bytes())
+                    && name != FUNCTIONS_KEY.as_bytes()
+                    && name != USERS_KEY.as_bytes()
             }
             Self::All => database < DATABASES,
         }

@@ -183,7 +183,8 @@ struct_codec!(RequestContext {
     is_no_touch,
     is_no_loop,
     is_tracked,
-    is_bulk
+    is_bulk,
+    has_script_rules
 });
 
 impl Codec for PubSubCommand {

@@ -3,19 +3,25 @@
 
 mod confinement;
 mod missing;
+mod permissions;
 mod properties;
 mod rights;
 mod role;
+mod rules;
+mod subcommands;
 mod table;
 
 use std::ops::Range;
 
 pub use confinement::{Confinement, INVALIDATION_CHANNEL, is_channel_visible};
 pub use missing::missing_feature;
+pub use permissions::{Categories, Category, KeyPermission, sorts_by_other_keys};
 pub(crate) use properties::Caching;
 pub use properties::{Change, Extent, Family, Growth};
 pub use rights::Rights;
 pub use role::Role;
+pub use rules::{Denial, MAX_RULES_BYTES, RuleError, Rules, RulesBuilder};
+pub use subcommands::Operation;
 pub use table::{COMMANDS, Id};
 
 use self::properties::Properties;
@@ -37,9 +43,10 @@ pub struct CommandSpec {
     pub kind: Kind,
     /// How the command is handled if its keys belong to several shards.
     pub spread: Spread,
-    /// The role that a user needs, except for [`Self::open_subcommands`]. Any role may run a
-    /// script, but that of a reader runs as with EVAL_RO.
-    pub role: Role,
+    /// The ACL categories. Each subcommand has its own.
+    pub categories: Categories,
+    /// What a user needs for the first key, and for the others if that differs.
+    key_permissions: &'static [KeyPermission],
     /// The rule for users who are confined to databases.
     pub confinement: Confinement,
     properties: Properties,
@@ -326,7 +333,7 @@ pub fn unknown_subcommand_error(container: &str, subcommand: &[u8]) -> String {
 
 /// Formats up to `limit` bytes of client input for an error message. As in Redis, the text ends at
 /// the first NUL, and line breaks become spaces.
-fn printable(bytes: &[u8], limit: usize) -> String {
+pub fn printable(bytes: &[u8], limit: usize) -> String {
     let shown: Vec<u8> = bytes.iter().copied().take(limit).take_while(|byte| *byte != 0).collect();
     String::from_utf8_lossy(&shown).replace(['\r', '\n'], " ")
 }

@@ -1,6 +1,7 @@
 //! Pure. Redis behavior that shards and routers share: replies, per-connection state, transactions,
 //! server commands such as INFO, CONFIG and COMMAND, and the parsing of patterns and cursors.
 
+mod acl;
 mod arguments;
 mod blocking;
 mod connection;
@@ -10,7 +11,7 @@ mod discovery;
 mod double;
 mod errors;
 mod functions;
-mod glob;
+pub(crate) mod glob;
 mod info;
 mod introspection;
 mod latency;
@@ -38,6 +39,7 @@ mod tests;
 use std::borrow::Cow;
 
 pub use crate::number::parse_integer;
+pub use acl::execute_acl;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
 pub use connection::{
     ConnectionStatus, DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database,
@@ -59,8 +61,10 @@ pub use functions::{
 };
 pub use glob::Glob;
 pub use latency::LatencyMonitor;
-pub use login::{DEFAULT_USER, PasswordCheck, User};
-pub use markers::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX};
+pub use login::{DEFAULT_USER, Origin, PasswordCheck, User};
+pub use markers::{
+    FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX, USERS_KEY,
+};
 pub use modules::{JSON_DOCUMENTS, is_json_name, probes_for_json};
 pub use namespace::{Audience, Namespace, OwnDatabases};
 pub use notifications::{EventClasses, KeyEvent, NOTIFY_KEYSPACE_EVENTS};
@@ -75,14 +79,14 @@ pub use script_cache::{
     MAX_SCRIPT_BYTES, SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, parse_sha, script_digest,
     script_sha, store_script_command,
 };
-pub use server::{execute_acl, execute_server_command, time_reply};
+pub use server::{execute_server_command, time_reply};
 pub use server_info::{
     CommandLatency, CommandStats, InfoFields, ProcessUsage, Sampler, ServerInfo,
 };
 pub use slow_log::{
     DEFAULT_SLOW_THRESHOLD_MICROS, MAX_SLOW_COMMANDS, SLOW_THRESHOLD_SETTING, SlowCommand, SlowLog,
 };
-pub use subcommands::{check_subcommand, subcommand_help, subcommands};
+pub use subcommands::{check_subcommand, subcommand_help};
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, is_answered_by_router, may_be_queued};
 pub use unlisted::Unlisted;

@@ -29,6 +29,8 @@ pub enum Feature {
     WaitersFirst,
     /// Receipts for the requests that a nominee runs.
     ForwardedReceipts,
+    /// Users with ACL rules, which shards enforce in scripts, and the record of stored users.
+    AclRules,
 }
 
 impl Feature {
@@ -43,7 +45,8 @@ impl Feature {
             | Self::MarkedRuns
             | Self::DatabaseLocks
             | Self::WaitersFirst
-            | Self::ForwardedReceipts => ClusterVersion::V0_6,
+            | Self::ForwardedReceipts
+            | Self::AclRules => ClusterVersion::V0_6,
         }
     }
 }

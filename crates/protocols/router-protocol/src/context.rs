@@ -6,7 +6,7 @@ use resp::redis::OwnDatabases;
 /// A client's identity and settings at the time when a router accepted its command.
 ///
 /// It travels whole on every hop: to a shard, into a transaction across shards, and to another
-/// worker. The router has checked the user's role, and everything else that does not depend on what
+/// worker. The router has checked the user's rights, and everything else that does not depend on what
 /// a script does. It has no `Default`, so that no hop can replace it by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent flags of a wire format")]
@@ -27,6 +27,9 @@ pub struct RequestContext {
     pub is_tracked: bool,
     /// Whether the request is part of a `POST /pipeline`, which may use closed databases.
     pub is_bulk: bool,
+    /// Whether each call of a script or function has the user's ACL rules as its last argument. It
+    /// needs `Feature::AclRules`.
+    pub has_script_rules: bool,
 }
 
 impl RequestContext {
@@ -41,6 +44,7 @@ impl RequestContext {
             is_no_loop: false,
             is_tracked: false,
             is_bulk: false,
+            has_script_rules: false,
         }
     }
 

@@ -32,6 +32,7 @@ const MARKED: u8 = 1 << 1;
 const REPEAT: u8 = 1 << 2;
 const TRACKED: u8 = 1 << 3;
 const BULK: u8 = 1 << 4;
+const SCRIPT_RULES: u8 = 1 << 5;
 const WANTS_MARK: u8 = 1 << 6;
 /// Unlike the others, this flag lengthens the header, so it needs `Feature::MarkedRuns`.
 const SINCE: u8 = 1 << 7;
@@ -116,6 +117,7 @@ impl Header {
             is_no_loop,
             is_tracked,
             is_bulk,
+            has_script_rules,
         } = self.context;
         let (confinement, databases) = databases.map_or((0, 0), |own| {
             (CONFINED | flag(own.has_private_channels, PRIVATE_CHANNELS), own.set.bits())
@@ -138,6 +140,7 @@ impl Header {
             | flag(self.is_repeat, REPEAT)
             | flag(is_tracked, TRACKED)
             | flag(is_bulk, BULK)
+            | flag(has_script_rules, SCRIPT_RULES)
             | flag(self.wants_mark, WANTS_MARK)
             | flag(self.since.is_some(), SINCE);
         bytes
@@ -181,6 +184,7 @@ impl Header {
                 is_no_loop: has(NO_LOOP),
                 is_tracked: more_flags & TRACKED != 0,
                 is_bulk: more_flags & BULK != 0,
+                has_script_rules: more_flags & SCRIPT_RULES != 0,
             },
             point: Point(u128::from_le_bytes(*point.first_chunk()?)),
             is_key_point: has(KEY_POINT),
@@ -231,6 +235,7 @@ mod tests {
             is_no_loop: true,
             is_tracked: false,
             is_bulk: false,
+            has_script_rules: false,
         };
         Header {
             point: Point(9),
@@ -253,8 +258,9 @@ mod tests {
         assert_eq!(other.encode()[1], 0x60);
         let marked = Header { is_repeat: true, ..other }.with_mark(9);
         assert_eq!(marked.encode()[HEADER_BYTES - 1], 0x0e);
-        let bulk = Header::new(RequestContext { is_bulk: true, ..anonymous });
-        assert_eq!(bulk.encode()[HEADER_BYTES - 1], 0x10);
+        let bulk =
+            Header::new(RequestContext { is_bulk: true, has_script_rules: true, ..anonymous });
+        assert_eq!(bulk.encode()[HEADER_BYTES - 1], 0x30);
         for header in
             [full(), marked, bulk, Header { has_digests: true, is_independent: true, ..other }]
         {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use resp::commands::lookup;
-use resp::redis::subcommands;
 
 use crate::wire::Reply;
 
@@ -77,9 +76,9 @@ fn is_missing(name: &str) -> bool {
     let Some((container, subcommand)) = name.split_once('|') else {
         return lookup(name.as_bytes()).is_none();
     };
-    // A container without a list, such as PUBSUB, has all its subcommands.
-    let known = lookup(container.as_bytes()).map(subcommands);
-    known.is_none_or(|known| !known.is_empty() && !known.contains(&subcommand))
+    lookup(container.as_bytes()).is_none_or(|spec| {
+        spec.is_container() && spec.subcommands().all(|it| it.subcommand != Some(subcommand))
+    })
 }
 
 #[cfg(test)]

@@ -79,3 +79,20 @@ fn a_cluster_that_is_held_at_version_0_3_gets_no_confined_role() {
     assert!(supply(&mut world, CONFINED).unwrap_err().contains("line 2: "));
     assert_eq!(given(&world), PLAIN);
 }
+
+#[test]
+fn acl_lines_wait_for_finalization_and_nopass_is_refused() {
+    let mut world = new_world();
+    supply(&mut world, PLAIN).unwrap();
+    world.start();
+    for line in ["user shop on >pw-shop ~shop:* +@all", "exporter monitor pw-exporter"] {
+        let file = format!("{PLAIN}{line}\n");
+        world.version = Some(ClusterVersion::V0_5);
+        let message = supply(&mut world, &file).unwrap_err();
+        assert!(message.contains("line 2: ") && message.contains("finalized"), "{message}");
+        world.version = Some(ClusterVersion::V0_6);
+        supply(&mut world, &file).unwrap();
+        assert_eq!(given(&world), file);
+    }
+    assert!(supply(&mut world, "user default on nopass +@all").unwrap_err().contains("nopass"));
+}

@@ -25,9 +25,9 @@ impl Activity {
 
     /// Records a command together with its subcommand, if it has a known one.
     pub(crate) fn record(&mut self, spec: &CommandSpec, command: &Command) {
-        let mut known = spec.open_subcommands().iter().chain(spec.restricted_subcommands());
         self.last_command = Some(spec.id);
-        self.last_subcommand = known.find(|it| command.arg_is(1, it)).map(|it| (spec.id, *it));
+        self.last_subcommand =
+            spec.operation_in(command).and_then(|it| Some((it.id, it.subcommand?)));
     }
 
     /// Records a command. `None` stands for one that is not shown.

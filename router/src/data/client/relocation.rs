@@ -134,9 +134,7 @@ impl MovingClient {
         }
         // This worker may have applied a change that the other one had yet to see.
         client.update_limits();
-        if let Some(users) = thread.accounts.users() {
-            client.apply_users(&users);
-        }
+        client.apply_users();
         client
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use resp::Command;
-use resp::commands::Id;
+use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{DATABASES, SlowCommand, script_sha};
 
 use super::Client;
@@ -35,10 +35,13 @@ impl Client {
             return;
         }
         let Some(command) = reconstruct(entry.timing.command, &entry.work) else { return };
+        let has_rules = entry.context.has_script_rules
+            && lookup(command.name()).is_some_and(CommandSpec::is_script);
+        let command = command.slice(0..command.len() - usize::from(has_rules)).unwrap_or(command);
         let user_name = if user == state.session.user_id() {
             state.session.user_name().to_owned()
         } else {
-            thread.accounts.names().remove(&user).unwrap_or_default()
+            thread.router.accounts.names().remove(&user).unwrap_or_default()
         };
         let finished_at = Duration::from_millis(thread.clock.unix_ms());
         thread.router.metrics.latency_monitor.lock().record(finished_at, duration);

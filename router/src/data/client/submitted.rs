@@ -7,6 +7,7 @@ use resp::commands::{Id, lookup};
 use resp::{Command, Decoded};
 use tokio::sync::oneshot;
 
+use crate::audit::Caller;
 use crate::data::output::Output;
 use crate::memory::{Account, Usage};
 
@@ -24,6 +25,8 @@ pub(crate) struct SubmittedPipeline {
     max_reply_bytes: usize,
     /// Whether a command that may write has been taken. Its reply must then be delivered.
     has_effects: bool,
+    /// Who has sent the pipeline, unless the router has.
+    pub(crate) caller: Option<Caller>,
     submitter: Option<(oneshot::Sender<Result<Replies, RepliesTooLarge>>, Account)>,
 }
 
@@ -41,6 +44,7 @@ impl SubmittedPipeline {
             replies: Output::default(),
             max_reply_bytes,
             has_effects: false,
+            caller: None,
             submitter,
         }
     }

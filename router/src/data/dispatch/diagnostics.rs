@@ -42,7 +42,7 @@ pub(super) fn list_clients(command: &Command, session: &Session, thread: &Rc<Thr
 pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thread>) -> Plan {
     let filter = ClientFilter::of_kill(command, session)?;
     if let Some(user) = filter.user.as_deref()
-        && thread.accounts.existing(user.as_bytes()).is_none()
+        && thread.router.accounts.existing(user.as_bytes()).is_none()
     {
         return Err(format!("ERR No such user '{}'", user.escape_debug()).into());
     }
@@ -139,13 +139,13 @@ pub(super) fn start_monitor(
     }))
 }
 
-/// Keeps a monitor's leases alive. Disconnects it once it has missed lines or lost its role.
+/// Keeps a monitor's leases alive. Disconnects it once it has missed lines or lost its right.
 async fn renew_leases(client: Weak<Client>, id: u64, thread: Rc<Thread>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
         let has_missed_lines = thread.request(Request::Monitor { client: id }).await.count > 0;
         let Some(client) = client.upgrade() else { return };
-        if has_missed_lines || client.state.borrow().session.role() < Role::Admin {
+        if has_missed_lines || !client.state.borrow().session.rights().may_monitor() {
             if client.disconnect() {
                 tracing::warn!(id, has_missed_lines, "disconnected a monitor");
             }

@@ -7,21 +7,22 @@ use std::time::Duration;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
-    CommandResult, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted, execute_acl,
-    execute_server_command, time_reply,
+    CommandResult, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted, execute_server_command,
+    time_reply,
 };
 
 use super::DispatchContext;
 use super::diagnostics::{kill_clients, kill_scripts, list_clients, start_monitor, unblock_client};
 use super::documents::{Treatment, plan_probe, treat};
+use super::login::Execution;
 use super::pubsub::unsubscribe_all;
 use super::tracking::{change_tracking, inspect_tracking};
 use crate::PipelineOrder;
 use crate::commands::tracking::Tracking;
 use crate::data::client::{Action, Client, ClientState, DeferredReply, ReplyMode, Work};
-use crate::data::settings;
 use crate::data::standalone::plan_cluster;
 use crate::data::worker::Worker;
+use crate::data::{settings, user_store};
 
 impl ClientState {
     pub(super) fn execute_locally(
@@ -31,13 +32,21 @@ impl ClientState {
         ctx: &DispatchContext,
     ) {
         self.activity.record(spec, command);
-        let outcome = match self.plan_deferred(spec.id, command, ctx) {
-            Some(Ok(reply)) => {
+        let execution = match self.plan_deferred(spec.id, command, ctx) {
+            Some(planned) => {
+                planned.map_or_else(|it| Execution::Done(Err(it)), Execution::Deferred)
+            }
+            None if matches!(spec.id, Id::Auth | Id::Hello) => {
+                self.log_in(spec.id, command, ctx.client)
+            }
+            None => Execution::Done(self.execute_immediately(spec, command, ctx)),
+        };
+        let outcome = match execution {
+            Execution::Done(outcome) => outcome,
+            Execution::Deferred(reply) => {
                 let work = Work::task(Action::Deferred(reply));
                 return self.enqueue_untimed(spec.id, 0, command.raw().len(), work, ctx);
             }
-            Some(Err(error)) => Err(error),
-            None => self.execute_immediately(spec, command, ctx),
         };
         self.thread.counters.calls.record_untimed(spec.id);
         if outcome.is_err() {
@@ -56,6 +65,7 @@ impl ClientState {
     ) -> Option<Result<DeferredReply, Cow<'static, str>>> {
         let Self { session, connection, thread, tracking, .. } = self;
         Some(match id {
+            Id::Acl => Ok(user_store::plan(command, ctx.worker)?),
             Id::Client if command.arg_is(1, "KILL") => kill_clients(command, session, thread),
             Id::Client if command.arg_is(1, "LIST") => list_clients(command, session, thread),
             Id::Client if command.arg_is(1, "UNBLOCK") => unblock_client(command, thread),
@@ -102,7 +112,7 @@ impl ClientState {
         let metrics = &self.thread.router.metrics;
         let is_subcommand = |name| command.len() == 2 && command.arg_is(1, name);
         match spec.id {
-            Id::Acl => execute_acl(command, self.session.user_name()),
+            Id::Acl => self.execute_acl(command),
             Id::Client if is_subcommand("INFO") => Ok(Reply::Verbatim(self.describe())),
             // Over HTTP, every command needs its reply.
             Id::Client
@@ -133,7 +143,9 @@ impl ClientState {
             Id::Ping if self.thread.is_restoring.get() && self.connection.is_stream() => {
                 Err(RESTORING.into())
             }
-            Id::SlowLog => metrics.slow_log.lock().execute(command),
+            Id::SlowLog => {
+                metrics.slow_log.lock().execute(command, self.session.rights().reads_all_keys())
+            }
             // A data command is local only if it asks for HELP.
             _ if matches!(spec.kind, Kind::Server | Kind::Read | Kind::Write) => {
                 execute_server_command(
@@ -166,7 +178,7 @@ impl ClientState {
     /// Answers a JSON command that is turned off, or may be. Returns false if it runs as usual.
     #[cold]
     pub(super) fn intercept_json(&mut self, command: &Command, ctx: &DispatchContext) -> bool {
-        let database = self.session.transaction().selected().unwrap_or(self.session.database());
+        let database = self.session.next_database();
         let treatment = treat(command, database, ctx.worker);
         if !matches!(treatment, Treatment::Usual) {
             self.session.reject_command();
@@ -194,43 +206,13 @@ impl ClientState {
     }
 
     fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
-        self.session.lists_json_module =
-            self.thread.router.settings.documents().contains(self.session.database());
-        let was_locked = self.session.is_locked();
-        let mut refused_name = None;
-        let check = |name: &[u8], given: &[u8]| {
-            let result = self.thread.accounts.check(name, given);
-            refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
-            if let PasswordCheck::Correct(user) = &result
-                && self.user_permit.as_ref().is_none_or(|permit| permit.user() != user.name)
-            {
-                match self.thread.register_login(user) {
-                    Ok(permit) => self.user_permit = Some(permit),
-                    Err(reason) => {
-                        // A leak would otherwise go on, with connections that count for no user.
-                        if self.user_permit.is_none() {
-                            self.connection.discard_input();
-                        }
-                        return PasswordCheck::Refused(reason);
-                    }
-                }
-            }
-            result
-        };
-        let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
-        if let Some(name) = refused_name {
-            let user = self.thread.accounts.existing(&name);
-            self.thread.router.metrics.failed_logins.record(
-                "RESP",
-                self.session.client_address(),
-                user,
-            );
-        }
-        if self.session.is_locked() != was_locked {
+        let now_ms = self.thread.clock.unix_ms();
+        let outcome = self.session.execute(id, command, now_ms, |_, _| PasswordCheck::Incorrect);
+        if id == Id::Reset && self.session.is_locked() {
             self.connection.set_limits(self.thread.limits_for(&self.session));
-        }
-        if matches!(id, Id::Auth | Id::Hello) {
-            self.close_if_namespace_changed();
+            if let Some(user) = self.thread.router.accounts.anonymous_user() {
+                self.log_in_implicitly(user)?;
+            }
         }
         outcome
     }

@@ -240,7 +240,7 @@ impl ClientState {
                 (worker.spawn_catalog_task)(None, sender.start_request(0), worker);
             }
             Action::Deferred(reply) => {
-                spawn_local(complete_later(reply, entry.protocol, sender.start_request(0)));
+                spawn_local(complete_later(reply, sender.start_request(0)));
                 if !task.is_preparatory() {
                     self.pipeline.hold_messages_behind(position);
                 }

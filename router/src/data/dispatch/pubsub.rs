@@ -43,11 +43,13 @@ pub(super) fn unsubscribe_all(session: &mut Session, worker: &Worker) {
 }
 
 impl ClientState {
-    /// Closes the connection, after its pending replies, if its subscriptions are no longer in its
-    /// user's namespace. Returns whether that is so. Moving them instead would hide a gap.
-    pub(crate) fn close_if_namespace_changed(&mut self) -> bool {
+    /// Closes the connection, after its pending replies, if its user may no longer have its
+    /// subscriptions. Returns whether that is so. Moving or ending them instead would hide a gap.
+    pub(crate) fn close_if_channels_changed(&mut self) -> bool {
         let namespace = Namespace::of(self.thread.databases_of(&self.session));
-        let has_changed = self.session.subscriptions.are_outside(namespace);
+        let subscriptions = &self.session.subscriptions;
+        let has_changed = subscriptions.are_outside(namespace)
+            || subscriptions.are_forbidden_by(self.session.rights().rules());
         if has_changed {
             let client = self.session.client_address();
             tracing::info!(client, "disconnecting a subscriber whose user has other channels now");

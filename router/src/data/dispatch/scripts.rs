@@ -31,7 +31,7 @@ type Plan = Result<(u8, Work), Reply>;
 /// Plans one client's requests that may refer to scripts or functions.
 pub(super) struct ScriptResolver<'a> {
     thread: &'a Rc<Thread>,
-    rights: Rights,
+    rights: &'a Rights,
     hash: KeyHash,
     /// Set for a transaction with commands that the router answers.
     answers: Option<&'a mut QueuedAnswers>,
@@ -40,7 +40,7 @@ pub(super) struct ScriptResolver<'a> {
 impl<'a> ScriptResolver<'a> {
     pub(super) const fn new(
         thread: &'a Rc<Thread>,
-        rights: Rights,
+        rights: &'a Rights,
         hash: KeyHash,
         answers: Option<&'a mut QueuedAnswers>,
     ) -> Self {
@@ -65,7 +65,7 @@ impl<'a> ScriptResolver<'a> {
     }
 
     fn look_up_checked(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
-        let lookups = self.thread.scripts.lookups(&request, self.rights.role);
+        let lookups = self.thread.scripts.lookups(&request, self.rights.role());
         if lookups.is_empty() {
             return self.plan(request, route);
         }
@@ -125,7 +125,7 @@ impl<'a> ScriptResolver<'a> {
         if let ClientRequest::Transaction(transaction) = &request {
             self.hash.database = transaction.start_database().unwrap_or(self.hash.database);
         }
-        let role = self.rights.role;
+        let role = self.rights.role();
         let planner = planner(self.thread, self.hash);
         let history = self.thread.script_history.borrow();
         let scripts = &self.thread.scripts;

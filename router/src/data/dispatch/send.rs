@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use resp::Protocol;
 use resp::redis::Reply;
 use ring::Point;
 use router_protocol::attempt::{self, Mode};
@@ -331,9 +330,11 @@ fn connection(worker: &Worker, point: Point, for_reads: bool) -> Result<Rc<Upstr
 }
 
 /// Delivers a deferred reply once it is ready.
-pub(super) async fn complete_later(reply: DeferredReply, protocol: Protocol, to: Destination) {
+pub(super) async fn complete_later(reply: DeferredReply, to: Destination) {
+    let reply = reply.await.unwrap_or_else(Reply::Error);
     let mut encoded = BytesMut::new();
-    reply.await.unwrap_or_else(Reply::Error).encode(&mut encoded, protocol);
+    // No later command has started, but a delayed HELLO has changed the protocol itself.
+    reply.encode(&mut encoded, to.client.state.borrow().session.protocol());
     if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(encoded.freeze().into())) {
         to.client.flush();
     }

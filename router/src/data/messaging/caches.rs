@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::Protocol;
+use resp::commands::KeyPermission;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -150,14 +151,17 @@ impl Caches {
     /// Tells clients of committed writes by the client with the ID `origin`.
     pub(super) fn invalidate(&self, origin: u64, database: u8, keys: &[Bytes]) {
         let invalidations = self.interests.borrow_mut().invalidate(keys);
-        for (id, keys) in invalidations {
+        for (id, mut keys) in invalidations {
             let Some(cache) = self.cache(id).filter(|it| it.is_confirmed.get()) else { continue };
-            let rights = cache.client.state.borrow().session.rights();
+            let rights = cache.client.state.borrow().session.rights().clone();
+            if cache.is_broadcast && rights.rules().has_patterns() {
+                keys.retain(|key| rights.rules().allows_key(key, KeyPermission::Any));
+            }
             if id == origin || !rights.allows(database) {
                 // The client is not told, so it may still cache a key of that name.
                 let is_reader = !cache.is_broadcast;
                 self.track(id, keys.iter().filter(|_| is_reader).map(|key| &key[..]));
-            } else {
+            } else if !keys.is_empty() {
                 self.send(id, &cache, Some(&keys));
             }
         }

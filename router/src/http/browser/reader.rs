@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use resp::commands::Rights;
+use resp::commands::{Rights, lookup};
 use resp::redis::{ErrorKind, RESTORING};
 use resp::{Command, Decoded, Value, encode};
 use ring::KeyHash;
@@ -55,7 +55,7 @@ impl Limits {
     /// Waits for the role's permit first, so that its backlog stays out of the shared queue.
     async fn admit(
         &self,
-        rights: Rights,
+        rights: &Rights,
         deadline: Instant,
     ) -> Result<Arc<[OwnedSemaphorePermit]>, BrowseError> {
         let own = acquire(&self.semaphore_of(rights), deadline).await?;
@@ -63,21 +63,22 @@ impl Limits {
         Ok([own, shared].into())
     }
 
-    fn semaphore_of(&self, rights: Rights) -> Arc<Semaphore> {
+    fn semaphore_of(&self, rights: &Rights) -> Arc<Semaphore> {
         let mut roles = self.requests_by_role.lock();
         roles.retain(|(_, semaphore)| semaphore.strong_count() > 0);
-        let existing = roles.iter().find(|it| it.0 == rights).and_then(|it| it.1.upgrade());
+        let existing = roles.iter().find(|it| it.0 == *rights).and_then(|it| it.1.upgrade());
         existing.unwrap_or_else(|| {
             let semaphore = Arc::new(Semaphore::new(MAX_REQUESTS_PER_ROLE));
-            roles.push((rights, Arc::downgrade(&semaphore)));
+            roles.push((rights.clone(), Arc::downgrade(&semaphore)));
             semaphore
         })
     }
 }
 
-/// Reads from one database, which the user may access.
+/// Reads from one database, with the user's rights.
 pub(super) struct Reader {
     api: Api,
+    pub(super) rights: Rights,
     pub(super) table: Arc<Table>,
     pub(super) hash: KeyHash,
     deadline: Instant,
@@ -87,9 +88,9 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) async fn open(api: &Api, rights: Rights, database: u8) -> Result<Self, HttpError> {
-        check_database(rights, database)?;
+        check_database(&rights, database)?;
         let deadline = Instant::now() + api.0.browser.duration;
-        let permits = api.0.browser.admit(rights, deadline).await?;
+        let permits = api.0.browser.admit(&rights, deadline).await?;
         let table = Arc::clone(&api.0.tables.borrow());
         if table.document.is_none() {
             return Err(BrowseError::Busy.into());
@@ -102,7 +103,7 @@ impl Reader {
             return Err(BrowseError::of_reply(error.as_bytes()).into());
         }
         let hash = KeyHash { database, ..table.key_hash() };
-        Ok(Self { api: api.clone(), table, hash, deadline, permits })
+        Ok(Self { api: api.clone(), rights, table, hash, deadline, permits })
     }
 
     /// Whether less than half of the time has passed, so that optional work may start.
@@ -122,6 +123,10 @@ impl Reader {
         &self,
         commands: Vec<Command>,
     ) -> Result<(Vec<Value>, Account), BrowseError> {
+        for command in &commands {
+            let spec = lookup(command.name()).ok_or(BrowseError::UnexpectedReply)?;
+            self.rights.check(spec, command, self.hash.database).map_err(BrowseError::Denied)?;
+        }
         let inner = &self.api.0;
         let permits = Arc::clone(&self.permits);
         let mut account = inner.router.budget.account();
@@ -218,13 +223,13 @@ mod tests {
             (Role::Write, MAX_REQUESTS),
             (Role::Admin, MAX_REQUESTS),
         ] {
-            while let Ok(permits) = limits.admit(Rights::of(role), Instant::now()).await {
+            while let Ok(permits) = limits.admit(&Rights::of(role), Instant::now()).await {
                 running.push(permits);
             }
             assert_eq!(running.len(), n_running, "{role}");
         }
         running.clear();
-        assert!(limits.admit(Rights::of(Role::Read), Instant::now()).await.is_ok());
+        assert!(limits.admit(&Rights::of(Role::Read), Instant::now()).await.is_ok());
         assert_eq!(limits.requests_by_role.lock().len(), 1);
     }
 }

@@ -7,7 +7,7 @@ use kvnode::Policies;
 use resp::Command;
 use ring::ClusterVersion;
 use router::{Config, Router};
-use shard_api::UsersFile;
+use shard_api::{NoPassword, UsersFile};
 use tempfile::TempDir;
 use testkit::{Client, until};
 
@@ -18,6 +18,8 @@ use crate::world::{World, key_in, part};
 const MAX_CASES: usize = 30;
 const ROLES: [(&str, &str); 4] =
     [("app", "write"), ("other", "write"), ("reader", "read"), ("tenant", "write:0")];
+/// The rules of each case's user `shop`. They allow the shared keys and its own, but no `secret`.
+const RULES: &str = "~*[^t] &shop.* +@all -incr";
 const CONTENDERS_PER_ROUTER: usize = 2;
 
 /// Where a request runs.
@@ -73,7 +75,8 @@ impl Cluster {
         let dir = TempDir::new().expect("a directory");
         let lines = (0..MAX_CASES)
             .flat_map(|number| ROLES.map(|(name, role)| format!("{name}{number} {role} pw\n")));
-        let lines: String = lines.chain(["ops admin pw\n".to_owned()]).collect();
+        let with_rules = (0..MAX_CASES).map(|number| format!("user shop{number} on >pw {RULES}\n"));
+        let lines: String = lines.chain(with_rules).chain(["ops admin pw\n".to_owned()]).collect();
         std::fs::write(dir.path().join("users"), lines).expect("written");
         // This policy makes the shards count accesses.
         let eviction = Policies::default().with(&["0=allkeys-lfu".parse().expect("a policy")]);
@@ -81,7 +84,10 @@ impl Cluster {
         world.bypass_proxies();
         let mut config = Config {
             threads: 1,
-            users: Some(UsersFile::open(dir.path().join("users")).expect("valid users")),
+            users: Some(
+                UsersFile::open(dir.path().join("users"), NoPassword::Refused)
+                    .expect("valid users"),
+            ),
             joins_relay: true,
             ..world.config.clone()
         };
@@ -185,7 +191,7 @@ impl<'a> Case<'a> {
         count.expect("the field").parse().expect("a number")
     }
 
-    /// This case's user of one of the [`ROLES`].
+    /// This case's user of one of the [`ROLES`], or with the [`RULES`].
     pub(super) fn user(&self, name: &str) -> String {
         format!("{name}{}", self.number)
     }

@@ -65,6 +65,14 @@ impl Security {
         }
     }
 
+    /// The name in a client's certificate. An internal certificate names no client.
+    pub(super) fn client_name(&self, stream: &Stream) -> Option<String> {
+        let Stream::Tls(encrypted) = stream else { return None };
+        let is_internal =
+            self.clients.is_none() || self.internal.has_internal_name(encrypted.server_name());
+        if is_internal { None } else { stream.peer_name() }
+    }
+
     pub(super) async fn respond(
         &self,
         routes: &Router,

@@ -32,6 +32,11 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 #[derive(Clone, Copy, Debug)]
 pub struct PeerAddress(pub Option<SocketAddr>);
 
+/// The common name in the client's verified certificate. It is in the extensions of each request of
+/// such a client.
+#[derive(Clone, Debug)]
+pub struct CertificateName(pub String);
+
 /// It is in the extensions of every request that has arrived over TLS.
 #[derive(Clone, Copy, Debug)]
 pub struct Encrypted;
@@ -126,8 +131,12 @@ async fn serve_with_limits(
 async fn serve_connection(server: &Arc<Server>, stream: Stream, watcher: Watcher) {
     let is_tls = stream.is_tls();
     let peer = PeerAddress(stream.peer_addr().ok());
+    let name = server.security.client_name(&stream).map(CertificateName);
     let service = TowerToHyperService::new(tower::service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer);
+        if let Some(name) = &name {
+            request.extensions_mut().insert(name.clone());
+        }
         if is_tls {
             request.extensions_mut().insert(Encrypted);
         }

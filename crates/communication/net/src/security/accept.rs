@@ -95,7 +95,7 @@ impl Tls {
         self.0.slots.get_or_init(|| Slots::for_scope(scope()))
     }
 
-    fn has_internal_name(&self, name: Option<&str>) -> bool {
+    pub(crate) fn has_internal_name(&self, name: Option<&str>) -> bool {
         let settings = self.settings();
         let own = settings.as_ref().and_then(|settings| settings.internal_name());
         own.zip(name).is_some_and(|(own, name)| own.eq_ignore_ascii_case(name))

@@ -35,6 +35,18 @@ impl TlsStream {
         &mut self.0.get_mut().0.socket
     }
 
+    pub(super) fn peer_name(&self) -> Option<String> {
+        tls::common_name(self.0.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// The name for which the client has asked, on the server's end.
+    pub(crate) fn server_name(&self) -> Option<&str> {
+        match &*self.0 {
+            tokio_rustls::TlsStream::Server(stream) => stream.get_ref().1.server_name(),
+            tokio_rustls::TlsStream::Client(_) => None,
+        }
+    }
+
     pub(super) fn needs_flush(&self) -> bool {
         self.0.get_ref().1.wants_write()
     }

@@ -104,17 +104,17 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check_all(words: &str, expected: Result<(), LineError>) {
+    fn check_all(words: &str, expected: Option<&LineError>) {
         for word in words.split_whitespace() {
-            assert_eq!(check(word), expected, "{word}");
+            assert_eq!(check(word).err().as_ref(), expected, "{word}");
         }
     }
 
     #[test]
     fn a_list_of_databases_is_no_password() {
         let lists = "2 16 01 1,2 1,20 :1,2 1-3 1..3 1|2 [1,2] /2 db2 DB=2 databases:1,2 read:2";
-        check_all(lists, Err(LineError::DetachedRole));
-        check_all("readonly Read-Only RW", Err(LineError::DetachedRole));
+        check_all(lists, Some(&LineError::DetachedRole));
+        check_all("readonly Read-Only RW", Some(&LineError::DetachedRole));
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn punctuation_is_no_password() {
-        check_all("= - + : * => -> – ... //", Err(LineError::Punctuation));
+        check_all("= - + : * => -> – ... //", Some(&LineError::Punctuation));
     }
 
     #[test]
@@ -132,8 +132,8 @@ mod tests {
         let rules = "~* ~shop:* %R~a* %W~a %rw~a &* &news >secret <secret +@all -@dangerous +get \
             -FLUSHALL -FlushAll +config|get +select|1 +get,+set -ft.search +eval_ro -debug \
             shop:* (~a:* (+get +get) (allkeys) on OFF nopass allcommands skip-sanitize-payload";
-        check_all(rules, Err(LineError::AclRule));
-        check_all(&format!("!{}", "0f".repeat(DIGEST_DIGITS / 2)), Err(LineError::AclRule));
+        check_all(rules, Some(&LineError::AclRule));
+        check_all(&format!("!{}", "0f".repeat(DIGEST_DIGITS / 2)), Some(&LineError::AclRule));
     }
 
     #[test]
@@ -141,6 +141,6 @@ mod tests {
         let passwords = "a 123 db db-2x !?!? online p7Lm3cYd9HsB 0123456789abcdef0123456789abcdef \
             +k2Vq8nXw4TzR/A== +kVqnXwTzRabQwxyz /9j+4AAQ= -Xk3_9fQ-a -correct-horse +a1b2c3d4 \
             !Passw0rd %Rx7~q (x9$Lq) a~b&c>d 550e8400-e29b-41d4-a716-446655440000 sésame";
-        check_all(passwords, Ok(()));
+        check_all(passwords, None);
     }
 }

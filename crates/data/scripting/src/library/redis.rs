@@ -62,8 +62,9 @@ fn error_text(call: &Call<'_>) -> Result<mlua::LuaString, LibraryError> {
 }
 
 /// Whether the script selected RESP3, the number of command arguments, and the arguments
-/// themselves: in a table if there are many, and otherwise passed directly.
-type Request = (bool, usize, Option<Table>, MultiValue);
+/// themselves: in a table if there are many, and otherwise passed directly. Without the first, the
+/// script only asks whether it may run the command.
+type Request = (Option<bool>, usize, Option<Table>, MultiValue);
 
 /// Runs a command. Returns its reply and whether the reply is an error. `true` stands for `OK`,
 /// because the prelude can build that table faster than Rust can.
@@ -80,6 +81,9 @@ pub(crate) fn call_host(
     let Some(command) = command.filter(|_| n_words > 0) else {
         let text = if n_words == 0 { NO_ARGUMENTS } else { INVALID_ARGUMENT };
         return Ok((Value::Table(lua.create_table_from([("err", text)])?), true));
+    };
+    let Some(is_resp3) = is_resp3 else {
+        return Ok((host.allows(&command).map_or(Value::Nil, Value::Boolean), false));
     };
     let reply = host.call(command).map_err(Abort::Host)?;
     if let Some(limit) = host.time_limit() {

@@ -23,6 +23,7 @@ const CONTEXT: RequestContext = RequestContext {
     is_no_loop: true,
     is_tracked: true,
     is_bulk: true,
+    has_script_rules: true,
 };
 
 fn start(context: RequestContext) -> Message {

@@ -54,6 +54,7 @@ fn pubsub() -> impl Strategy<Value = PubSubCommand> {
             is_no_loop,
             is_tracked,
             is_bulk,
+            has_script_rules: user % 2 == 0,
         };
         PubSubCommand { context, command }
     })

@@ -1,23 +1,20 @@
-//! Pure. The rules that keep a user inside the databases that their role names (ADR 27).
+//! Pure. The rules that keep a user inside the databases that their role or their rules name (ADR 27).
 
 use ring::DatabaseSet;
 
-use super::{CommandSpec, Id};
+use super::{CommandSpec, Denial, Id, Role};
 use crate::Command;
 use crate::number::parse_integer;
 
 /// The channel on which a RESP2 client gets redirected invalidations.
 pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
 
-const FOREIGN_CHANNEL: &str = "NOPERM this user has no permissions to access this channel; use an \
-    ordinary channel, or the keyspace events of one of its databases";
-
-/// The rule for a confined user's command. It applies in addition to the role.
+/// The rule for a confined user's command. It applies in addition to the ACL rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confinement {
-    /// The command concerns no database, so it also works before SELECT. A confined user is never
-    /// an admin, and so has only the open subcommands. Messages that match a pattern of PSUBSCRIBE
-    /// are filtered at delivery.
+    /// The command concerns no database, so it also works before SELECT. What needs the role
+    /// `admin` is refused, because it would show or change other databases. Messages that match a
+    /// pattern of PSUBSCRIBE are filtered at delivery.
     Open,
     /// The selected database must be the user's.
     Selected,
@@ -39,20 +36,20 @@ impl CommandSpec {
     /// Checks that `command`, run in the database `selected`, stays inside the databases `own`.
     ///
     /// # Errors
-    /// Returns the text of the error reply.
+    /// Returns what lies outside.
     pub fn check_confinement(
         &self,
         command: &Command,
         own: DatabaseSet,
         selected: u8,
-    ) -> Result<(), String> {
+    ) -> Result<(), Denial> {
         // The command itself rejects an argument that is not a database.
         let check_argument = |position: usize| {
             let named = command.arg(position).and_then(database_number);
             named.map_or(Ok(()), |database| check_database(own, database))
         };
         match self.confinement {
-            Confinement::Open => Ok(()),
+            Confinement::Open => self.require_role(command, Role::Write),
             Confinement::Selected | Confinement::Flush => check_database(own, selected),
             Confinement::Select => check_argument(1),
             Confinement::Destination => {
@@ -63,26 +60,30 @@ impl CommandSpec {
                 let mut options = (3..command.len()).filter(|at| command.arg_is(*at, "DB"));
                 options.try_for_each(|at| check_argument(at + 1))
             }
-            Confinement::Channels if self.has_own_channels(command, own) => Ok(()),
-            Confinement::Channels => Err(FOREIGN_CHANNEL.to_owned()),
+            Confinement::Channels => {
+                self.foreign_channel(command, own).map_or(Ok(()), |it| Err(Denial::channel(it)))
+            }
             // Whether a load changes anything is decided when it runs. KILL spares other users.
             Confinement::Functions if command.arg_is(1, "LOAD") || command.arg_is(1, "KILL") => {
                 Ok(())
             }
-            Confinement::Functions | Confinement::Denied => {
-                self.check_subcommand(command, &format!("{} for all databases", self.role))
-            }
+            Confinement::Functions | Confinement::Denied => self.require_role(command, Role::Read),
         }
     }
 
-    fn has_own_channels(&self, command: &Command, own: DatabaseSet) -> bool {
-        let is_visible = |channel: &[u8]| is_channel_visible(channel, own);
+    /// Allows only what this role may run.
+    fn require_role(&self, command: &Command, role: Role) -> Result<(), Denial> {
+        role.rules().check(self, command)
+    }
+
+    fn foreign_channel<'a>(&self, command: &'a Command, own: DatabaseSet) -> Option<&'a [u8]> {
+        let is_foreign = |channel: &&[u8]| !is_channel_visible(channel, own);
         if self.publishes() {
-            return command.arg(1).is_some_and(|it| is_visible(it) && it != INVALIDATION_CHANNEL);
+            return command.arg(1).filter(|it| is_foreign(it) || *it == INVALIDATION_CHANNEL);
         }
         let takes_pattern = self.id == Id::PubSub
             && (command.arg_is(1, "CHANNELS") || command.arg_is(1, "SHARDCHANNELS"));
-        takes_pattern || command.args().skip(1).all(is_visible)
+        command.args().skip(1).find(is_foreign).filter(|_| !takes_pattern)
     }
 }
 
@@ -90,14 +91,8 @@ fn database_number(word: &[u8]) -> Option<u8> {
     u8::try_from(parse_integer(word)?).ok().filter(|number| *number < DatabaseSet::CAPACITY)
 }
 
-fn check_database(own: DatabaseSet, database: u8) -> Result<(), String> {
-    if own.contains(database) {
-        return Ok(());
-    }
-    Err(format!(
-        "NOPERM this user has no permissions to access database {database}; select one of its \
-         databases ({own}), for example in the URL"
-    ))
+fn check_database(own: DatabaseSet, database: u8) -> Result<(), Denial> {
+    if own.contains(database) { Ok(()) } else { Err(Denial::Database(database, own)) }
 }
 
 /// Whether a user of the databases `own` may use a channel. One that only resembles a channel of
@@ -113,7 +108,7 @@ pub fn is_channel_visible(channel: &[u8], own: DatabaseSet) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::{COMMANDS, Rights, Role, lookup};
+    use crate::commands::{COMMANDS, Rights, lookup};
 
     const OWN: DatabaseSet = DatabaseSet::from_bits(0b110);
 
@@ -123,8 +118,8 @@ mod tests {
 
     fn check(role: Role, selected: u8, line: &str) -> Result<(), String> {
         let command = command(line);
-        let rights = Rights { role, databases: Some(OWN) };
-        rights.check(lookup(command.name()).unwrap(), &command, selected)
+        let (rights, spec) = (Rights::confined(role, OWN), lookup(command.name()).unwrap());
+        rights.check(spec, &command, selected).map_err(|denial| rights.error_for(spec, denial))
     }
 
     #[test]

@@ -41,3 +41,39 @@ pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
         None => find(MISSING, name),
     }
 }
+
+/// The other names that the ACL rules of Redis 6.2 to 8 and Valkey may have: categories, commands,
+/// and the subcommands of a container.
+const RULE_NAMES: &[(&str, &str)] = &[
+    ("@", "array bloom cms cuckoo graph search tdigest timeseries topk vectorset"),
+    (
+        "",
+        "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+         armset arnext arop arring arscan arseek arset clusterscan commandlog digest host: hotkeys \
+         increx post sflush stralgo trimslots xcfgset xidmprecord xnack",
+    ),
+    ("client", "import-source pause unpause"),
+    (
+        "cluster",
+        "addslots addslotsrange bumpepoch cancelslotmigrations countkeysinslot delslots \
+         delslotsrange failover flushslot flushslots forget getkeysinslot getslotmigrations meet \
+         migrateslots migration replicate reset saveconfig set-config-epoch setslot slot-stats \
+         syncslots",
+    ),
+    ("latency", "graph"),
+    ("memory", "doctor malloc-stats purge stats"),
+    ("module", "load loadex unload"),
+    ("script", "debug"),
+];
+
+/// Whether a rule of Redis may name this, although ringkv lacks it. The names are in lower case.
+pub(super) fn is_known_to_redis(command: &str, subcommand: Option<&str>) -> bool {
+    let has = |group: &str, name: &str| {
+        RULE_NAMES.iter().any(|it| it.0 == group && it.1.split(' ').any(|known| known == name))
+    };
+    match (command.strip_prefix('@'), subcommand) {
+        (Some(category), None) => has("@", category),
+        (_, Some(name)) if lookup(command.as_bytes()).is_some() => has(command, name),
+        _ => has("", command) || missing_feature(command.as_bytes()).is_some(),
+    }
+}

@@ -76,7 +76,7 @@ fn only_read_and_write_commands_have_keys() {
 
 #[test]
 fn only_scripts_are_open_to_readers_although_they_may_write() {
-    for spec in COMMANDS.iter().filter(|spec| spec.role == Role::Read) {
+    for spec in COMMANDS.iter().filter(|spec| Role::Read.rules().allows_every_form(spec.id)) {
         assert!(spec.kind != Kind::Internal, "{}", spec.name);
         assert!(!spec.has_effects() || spec.is_script(), "{}", spec.name);
     }
@@ -86,7 +86,8 @@ fn only_scripts_are_open_to_readers_although_they_may_write() {
 fn shards_need_no_roles_because_scripts_call_only_key_commands() {
     for spec in COMMANDS.iter().filter(|spec| matches!(spec.kind, Kind::Read | Kind::Write)) {
         let allowed = if spec.kind == Kind::Read { Role::Read } else { Role::Write };
-        assert!(spec.role <= allowed, "a script could call {} without its role", spec.name);
+        assert!(allowed.rules().allows_every_form(spec.id), "a script could call {}", spec.name);
+        assert!(!spec.key_permissions.is_empty(), "{}", spec.name);
     }
 }
 

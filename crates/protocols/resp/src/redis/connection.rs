@@ -6,11 +6,10 @@ pub(super) mod monitor;
 use crate::commands::{Id, Rights, Role, arity_error, lookup};
 use crate::{Command, Limits, Protocol, is_keyword};
 use bytes::Bytes;
-use ring::DatabaseSet;
 
 pub use self::client::ConnectionStatus;
 use self::client::check_printable;
-use super::login::{DEFAULT_USER, Login, PasswordCheck, User};
+use super::login::{DEFAULT_USER, Login, PasswordCheck, Stage, User};
 use super::pubsub::{Subscriptions, reply_in_subscriber_mode};
 use super::transaction::{MAX_QUEUED_BYTES, SELECT_NEEDS_ROUTER, State};
 use super::{
@@ -77,7 +76,7 @@ impl Session {
     /// milliseconds.
     pub fn new(id: u64, client_address: String, local_address: String, connected_ms: u64) -> Self {
         Self {
-            login: Login::Open,
+            login: Login::open(),
             transaction: Transaction::default(),
             max_queued_bytes: MAX_QUEUED_BYTES,
             is_on_router: false,
@@ -100,7 +99,7 @@ impl Session {
     /// Requires the client to authenticate before it runs commands.
     #[must_use]
     pub fn locked(self) -> Self {
-        Self { login: Login::Locked, ..self }
+        Self { login: Login::locked(), ..self }
     }
 
     /// Lifts the limit on the size of a transaction, for a server that enforces its own.
@@ -125,7 +124,7 @@ impl Session {
     /// Whether the client still has to authenticate.
     #[inline]
     pub const fn is_locked(&self) -> bool {
-        matches!(self.login, Login::Locked)
+        matches!(self.login.stage, Stage::Locked)
     }
 
     /// Whether an unauthenticated client may run this command.
@@ -163,11 +162,10 @@ impl Session {
             return reply_in_subscriber_mode(spec?, command);
         }
         if !self.is_locked() {
-            let rights = self.rights();
             return self.transaction.queue(
                 spec,
                 command,
-                rights,
+                &self.login.user.rights,
                 self.database,
                 self.max_queued_bytes,
                 self.is_on_router,
@@ -181,6 +179,7 @@ impl Session {
     pub fn end_transaction(&mut self, command: &Command) -> Option<Transaction> {
         let is_valid = matches!(self.transaction.state, State::Queueing) && !self.is_locked();
         let ends = is_valid && command.name_is("EXEC") && command.len() == 1;
+        let ends = ends && self.rights().rules().allows_every_form(Id::Exec);
         ends.then(|| std::mem::take(&mut self.transaction))
     }
 
@@ -196,6 +195,23 @@ impl Session {
         self.transaction.abort();
     }
 
+    /// The database of the next command, which a SELECT in the open transaction changes.
+    pub fn next_database(&self) -> u8 {
+        self.transaction.selected().unwrap_or(self.database)
+    }
+
+    /// The name and the password with which this AUTH or HELLO would try to log in.
+    pub fn credentials_in(id: Id, command: &Command) -> Option<(Vec<u8>, Vec<u8>)> {
+        let mut credentials = None;
+        let record = |name: &[u8], password: &[u8]| {
+            credentials = Some((name.to_vec(), password.to_vec()));
+            PasswordCheck::Incorrect
+        };
+        let mut session = Self::new(0, String::new(), String::new(), 0).locked();
+        drop(session.execute(id, command, 0, record));
+        credentials
+    }
+
     /// The watched keys, and the commands that have been queued since MULTI.
     pub const fn transaction(&self) -> &Transaction {
         &self.transaction
@@ -209,51 +225,53 @@ impl Session {
     /// Marks the client as authenticated by some means other than a password.
     pub fn unlock(&mut self) {
         if self.is_locked() {
-            self.login = Login::User(User::DEFAULT);
+            self.log_in(User::default());
         }
+    }
+
+    /// Runs the connection as a user who has been authenticated by some means other than a command.
+    pub fn log_in(&mut self, user: User) {
+        self.login = Login::of(user);
     }
 
     /// The user that the client has authenticated as.
     pub const fn user(&self) -> Option<&User> {
-        if let Login::User(user) = &self.login { Some(user) } else { None }
+        if matches!(self.login.stage, Stage::Authenticated) { Some(&self.login.user) } else { None }
     }
 
     /// The name of the user that the connection runs as.
     pub fn user_name(&self) -> &str {
-        self.user().map_or(DEFAULT_USER, |user| &user.name)
+        &self.login.user.name
     }
 
     /// The ID of that user.
     #[inline]
     pub const fn user_id(&self) -> u32 {
-        const DEFAULT_ID: u32 = User::id_of(DEFAULT_USER.as_bytes());
-        if let Login::User(user) = &self.login { user.id } else { DEFAULT_ID }
+        self.login.user.id
     }
 
-    /// What the client may do. A locked client has no database, so RESET never widens its rights.
+    /// What the client may do.
     #[inline]
-    pub const fn rights(&self) -> Rights {
-        match &self.login {
-            Login::Open => Rights::of(Role::Admin),
-            Login::Locked => Rights { role: Role::Read, databases: Some(DatabaseSet::EMPTY) },
-            Login::User(user) => user.rights,
-        }
+    pub const fn rights(&self) -> &Rights {
+        &self.login.user.rights
     }
 
     /// The role in [`Self::rights`].
     #[inline]
     pub const fn role(&self) -> Role {
-        self.rights().role
+        self.rights().role()
     }
 
-    /// Changes the rights of the authenticated user. Narrowing them aborts any open transaction,
-    /// whose commands were checked against the previous ones.
+    /// Changes the rights of the user. An open transaction is aborted if they forbid any of its
+    /// commands, which were checked against the previous ones.
     pub fn set_rights(&mut self, rights: Rights) {
-        if let Login::User(user) = &mut self.login
-            && !rights.includes(std::mem::replace(&mut user.rights, rights))
-        {
+        let is_forbidden = |(command, database): (&Command, u8)| {
+            lookup(command.name()).is_some_and(|it| rights.check(it, command, database).is_err())
+        };
+        if self.transaction.with_databases(self.database).any(is_forbidden) {
             self.transaction.abort();
         }
+        self.login.user.rights = rights;
     }
 
     /// The connection ID. It is unique across the routers of a cluster, or within one shard.
@@ -321,7 +339,7 @@ impl Session {
             Id::Asking | Id::Quit | Id::ReadOnly | Id::ReadWrite => Ok(Reply::Ok),
             Id::Reset => {
                 if self.user().is_some() {
-                    self.login = Login::Locked;
+                    self.login = Login::locked();
                 }
                 self.transaction = Transaction::default();
                 self.protocol = Protocol::Resp2;
@@ -363,7 +381,7 @@ impl Session {
     ) -> CommandResult {
         let arg = |position| command.arg(position).unwrap_or_default();
         let outcome = match command.len() {
-            2 if matches!(self.login, Login::Open) => {
+            2 if self.login.stage == Stage::Open => {
                 Err("ERR AUTH <password> called without any password configured for the default \
                       user. Are you sure your configuration is correct?"
                     .into())

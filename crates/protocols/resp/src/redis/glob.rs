@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// Maximum matching steps of one command, summed over all patterns and texts. This many steps take
 /// a few tenths of a second.
-pub(super) const MAX_STEPS: usize = 64 << 20;
+pub(crate) const MAX_STEPS: usize = 64 << 20;
 const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
 /// A glob pattern. Matching takes O(pattern length * text length) steps.
@@ -40,7 +40,7 @@ impl Glob {
 }
 
 /// Like [`Glob::matches`], with a budget that several patterns can share.
-pub(super) fn matches(
+pub(crate) fn matches(
     mut pattern: &[u8],
     text: &[u8],
     steps_left: &Cell<usize>,

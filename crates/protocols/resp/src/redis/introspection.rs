@@ -4,12 +4,14 @@
 
 mod key_specs;
 
-use crate::commands::{COMMANDS, Caching, CommandSpec, Id, Kind, Role, lookup};
+use crate::commands::{
+    COMMANDS, Caching, Category, CommandSpec, Id, KeyPermission, Kind, Operation, lookup,
+};
 use crate::{Command, is_keyword};
 
 use super::arguments::arguments;
 use super::modules::JSON_MODULE;
-use super::subcommands::{subcommand_error, subcommands};
+use super::subcommands::subcommand_error;
 use super::{CommandResult, Glob, Reply, SYNTAX_ERROR};
 
 /// Maximum size of a COMMAND INFO, DOCS or LIST, whose work grows with its names or its pattern.
@@ -39,7 +41,7 @@ pub(super) fn execute(command: &Command, has_documents: bool) -> CommandResult {
         }
         (b"getkeys", 3..) => keys(command, visible, |key, _| key),
         (b"getkeysandflags", 3..) => {
-            keys(command, visible, |key, spec| Reply::Array(vec![key, key_specs::flags(spec)]))
+            keys(command, visible, |key, needed| Reply::Array(vec![key, key_specs::flags(needed)]))
         }
         _ => Err(subcommand_error(Id::Command, command)),
     }
@@ -90,7 +92,7 @@ fn list(command: &Command, visible: Visible) -> CommandResult {
 fn keys(
     command: &Command,
     visible: Visible,
-    element: impl Fn(Reply, &CommandSpec) -> Reply,
+    element: impl Fn(Reply, KeyPermission) -> Reply,
 ) -> CommandResult {
     const NO_KEYS: &str = "ERR The command has no key arguments";
     let spec = command.arg(2).and_then(|name| visible.lookup(name));
@@ -101,7 +103,10 @@ fn keys(
     let inner = command.slice(2..command.len()).filter(|inner| spec.has_arity(inner.len()));
     let inner = inner.ok_or("ERR Invalid number of arguments specified for command")?;
     let keys = spec.key_positions(&inner).map(|position| Reply::value(inner.arg_bytes(position)));
-    let keys: Vec<_> = keys.map(|key| element(key, spec)).collect();
+    let keys: Vec<_> = keys
+        .enumerate()
+        .map(|(index, key)| element(key, spec.key_permission_in(&inner, index)))
+        .collect();
     if keys.is_empty() && !spec.is_script() {
         return Err(NO_KEYS.into());
     }
@@ -112,12 +117,12 @@ fn keys(
 #[derive(Clone, Copy)]
 struct Entry {
     spec: &'static CommandSpec,
-    subcommand: Option<&'static str>,
+    operation: Operation,
 }
 
 impl Entry {
     const fn of(spec: &'static CommandSpec) -> Self {
-        Self { spec, subcommand: None }
+        Self { spec, operation: spec.operation() }
     }
 
     /// Looks up a name such as `get` or `client|id`, ignoring ASCII case.
@@ -128,23 +133,26 @@ impl Entry {
     }
 
     fn children(self) -> impl Iterator<Item = Self> {
-        let names = if self.subcommand.is_none() { subcommands(self.spec) } else { Vec::new() };
-        names.into_iter().map(move |name| Self { subcommand: Some(name), ..self })
+        let subcommands = self.spec.subcommands().filter(move |_| !self.is_subcommand());
+        subcommands.map(move |operation| Self { operation, ..self })
+    }
+
+    const fn is_subcommand(self) -> bool {
+        self.operation.subcommand.is_some()
     }
 
     fn name(self) -> String {
-        let name = self.spec.name;
-        self.subcommand.map_or_else(|| name.to_owned(), |subcommand| format!("{name}|{subcommand}"))
+        self.operation.to_string()
     }
 
     /// Builds the ten elements of the reply to COMMAND INFO.
     fn describe(self) -> Reply {
         let children: Vec<_> = self.children().map(Self::describe).collect();
         // The keys of a container such as XINFO belong to its subcommands.
-        let has_keys = children.is_empty() && self.subcommand != Some("help");
+        let has_keys = children.is_empty() && self.operation.subcommand != Some("help");
         let key_specs = if has_keys { key_specs::of(self.spec) } else { Vec::new() };
         let [first, last, step] = key_specs::fixed_range(&key_specs).map(Reply::Integer);
-        let arity = if self.subcommand.is_some() { -2 } else { self.spec.arity };
+        let arity = if self.is_subcommand() { -2 } else { self.spec.arity };
         Reply::Array(vec![
             Reply::text(self.name()),
             Reply::Integer(arity.into()),
@@ -154,7 +162,13 @@ impl Entry {
             step,
             Reply::Set(self.categories().map(Reply::Simple).collect()),
             Reply::Array(tip(self.spec).into_iter().map(Reply::text).collect()),
-            Reply::Array(key_specs.iter().map(|key_spec| key_spec.describe(self.spec)).collect()),
+            Reply::Array(
+                key_specs
+                    .iter()
+                    .enumerate()
+                    .map(|(index, it)| it.describe(self.spec.key_permission(index)))
+                    .collect(),
+            ),
             Reply::Array(children),
         ])
     }
@@ -172,26 +186,14 @@ impl Entry {
             Kind::Internal => &["admin"],
         };
         of_kind.iter().copied().chain(those_that_apply([
-            ("blocking", may_block(id)),
+            ("blocking", may_block(self.spec)),
             ("script_runner", self.spec.is_script()),
             ("movablekeys", keys.first > 0 && keys.last == 0),
         ]))
     }
 
-    /// The ACL categories that follow from the command table, apart from the data types.
     fn categories(self) -> impl Iterator<Item = &'static str> {
-        let spec = self.spec;
-        let has_flag = |flag| self.flags().any(|found| found == flag);
-        let is_open = self.subcommand.is_some_and(|name| spec.open_subcommands().contains(&name));
-        those_that_apply([
-            ("@read", has_flag("readonly")),
-            ("@write", has_flag("write")),
-            ("@admin", spec.role == Role::Admin && !is_open),
-            ("@blocking", may_block(spec.id)),
-            ("@connection", spec.kind == Kind::Connection),
-            ("@pubsub", spec.kind == Kind::PubSub),
-            ("@scripting", spec.is_script() || matches!(spec.id, Id::Script | Id::Function)),
-        ])
+        self.operation.categories.iter().map(Category::as_str)
     }
 }
 
@@ -201,10 +203,8 @@ fn those_that_apply<const N: usize>(
     names.into_iter().filter_map(|(name, applies)| applies.then_some(name))
 }
 
-const fn may_block(id: Id) -> bool {
-    let pops_list = matches!(id, Id::BLPop | Id::BRPop | Id::BLMPop | Id::BLMove | Id::BRPopLPush);
-    let pops_sorted_set = matches!(id, Id::BZPopMin | Id::BZPopMax | Id::BZMPop);
-    pops_list || pops_sorted_set || matches!(id, Id::XRead | Id::XReadGroup)
+const fn may_block(spec: &CommandSpec) -> bool {
+    spec.categories.contains(Category::Blocking) && spec.keys.first > 0
 }
 
 /// Keeps a client from caching a read whose reply can change while its key does not.

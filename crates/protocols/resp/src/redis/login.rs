@@ -1,6 +1,9 @@
 //! Pure. Whether a connection is authenticated, and as which user.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use ring::DatabaseSet;
 
 use super::errors::PASSWORD_UNAVAILABLE;
 use crate::commands::{Rights, Role};
@@ -19,19 +22,34 @@ pub struct User {
     pub id: u32,
     /// What the user may do.
     pub rights: Rights,
-    /// Whether the password came from the users file, so that changes to that file apply.
-    pub is_listed: bool,
+    /// Where the user is defined, and so which changes apply.
+    pub origin: Origin,
+}
+
+/// Where a user is defined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// By the single password, or by the lack of any login.
+    Password,
+    /// In the users file.
+    File,
+    /// By ACL SETUSER.
+    Stored,
+}
+
+/// The user of the single password, and of a server that requires none.
+impl Default for User {
+    fn default() -> Self {
+        Self {
+            name: Cow::Borrowed(DEFAULT_USER),
+            id: Self::id_of(DEFAULT_USER.as_bytes()),
+            rights: Rights::of(Role::Admin),
+            origin: Origin::Password,
+        }
+    }
 }
 
 impl User {
-    /// The user of the single password, and of a server that requires none.
-    pub const DEFAULT: Self = Self {
-        name: Cow::Borrowed(DEFAULT_USER),
-        id: Self::id_of(DEFAULT_USER.as_bytes()),
-        rights: Rights::of(Role::Admin),
-        is_listed: false,
-    };
-
     /// Identifies a user in requests to shards. It is the FNV-1a hash of the name, so all routers
     /// agree on it.
     pub const fn id_of(mut name: &[u8]) -> u32 {
@@ -58,17 +76,39 @@ pub enum PasswordCheck {
 }
 
 /// The authentication state of a connection.
-#[derive(Clone, Debug)]
-pub(super) enum Login {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
     /// No password is required.
     Open,
     /// The client has not authenticated yet.
     Locked,
-    /// The client has authenticated as this user.
-    User(User),
+    /// The client has authenticated.
+    Authenticated,
+}
+
+/// The user as whom a connection runs.
+#[derive(Clone, Debug)]
+pub(super) struct Login {
+    pub(super) stage: Stage,
+    pub(super) user: User,
 }
 
 impl Login {
+    pub(super) fn open() -> Self {
+        Self { stage: Stage::Open, user: User::default() }
+    }
+
+    /// A locked client has no database, so RESET never widens its rights.
+    pub(super) fn locked() -> Self {
+        static RIGHTS: LazyLock<Rights> =
+            LazyLock::new(|| Rights::confined(Role::Read, DatabaseSet::EMPTY));
+        Self { stage: Stage::Locked, user: User { rights: RIGHTS.clone(), ..User::default() } }
+    }
+
+    pub(super) const fn of(user: User) -> Self {
+        Self { stage: Stage::Authenticated, user }
+    }
+
     /// Authenticates the client. A failed attempt changes nothing.
     pub(super) fn attempt(
         &mut self,
@@ -76,7 +116,7 @@ impl Login {
         password: &[u8],
         check: impl FnOnce(&[u8], &[u8]) -> PasswordCheck,
     ) -> Result<(), Cow<'static, str>> {
-        if matches!(self, Self::Open) {
+        if self.stage == Stage::Open {
             return if name == DEFAULT_USER.as_bytes() {
                 Ok(())
             } else {
@@ -85,7 +125,7 @@ impl Login {
         }
         match check(name, password) {
             PasswordCheck::Correct(user) => {
-                *self = Self::User(user);
+                *self = Self::of(user);
                 Ok(())
             }
             PasswordCheck::Incorrect => Err(WRONG_PASSWORD.into()),

@@ -13,3 +13,5 @@ pub const LINEAGE_PREFIX: &str = "ringkv:lineage:";
 /// The key in [`MARKER_DATABASE`] that holds the [catalog](super::Catalog) of functions. It
 /// survives FLUSHALL.
 pub const FUNCTIONS_KEY: &str = "ringkv:functions";
+/// The key in [`MARKER_DATABASE`] that holds the users of ACL SETUSER. It survives FLUSHALL.
+pub const USERS_KEY: &str = "ringkv:users";

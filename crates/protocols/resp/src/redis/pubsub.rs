@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 
 use super::{Audience, Namespace, Reply, glob};
-use crate::commands::{CommandSpec, Id};
+use crate::commands::{CommandSpec, Id, Rules};
 use crate::{Command, PIECE_BYTES, Protocol, Rope, Value, encode};
 
 /// Maximum length of a channel's name, in bytes.
@@ -192,6 +192,15 @@ impl Subscriptions {
     /// Whether there are subscriptions, and they are in another namespace than this one.
     pub fn are_outside(&self, namespace: Namespace) -> bool {
         self.n_bytes > 0 && self.namespace != namespace
+    }
+
+    /// Whether `rules` forbid any of the subscriptions.
+    pub fn are_forbidden_by(&self, rules: &Rules) -> bool {
+        rules.has_patterns()
+            && TopicKind::ALL.into_iter().any(|kind| {
+                let mut names = self.names.get(kind).iter();
+                names.any(|name| !rules.allows_channel(name, kind == TopicKind::Pattern))
+            })
     }
 
     /// Executes a command that subscribes or unsubscribes. The `namespace` of the first

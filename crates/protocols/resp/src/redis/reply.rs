@@ -86,7 +86,7 @@ impl Reply {
     }
 
     /// Creates a map whose keys are field names.
-    pub(crate) fn fields<const N: usize>(fields: [(&str, Self); N]) -> Self {
+    pub fn fields<const N: usize>(fields: [(&str, Self); N]) -> Self {
         Self::Map(fields.map(|(name, value)| (Self::text(name), value)).into())
     }
 

@@ -1,4 +1,4 @@
-//! Pure. The server commands: INFO, CONFIG, COMMAND, ACL, MODULE, TIME, ROLE, WAIT and WAITAOF.
+//! Pure. The server commands: INFO, CONFIG, COMMAND, MODULE, TIME, ROLE, WAIT and WAITAOF.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::server_info::{InfoFields, ServerInfo};
 use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
     CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS,
-    NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING, introspection, modules,
-    parse_integer, parse_timeout_ms,
+    NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING, execute_acl,
+    introspection, modules, parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -52,12 +52,6 @@ pub fn execute_server_command(
 pub fn time_reply(now: Duration) -> Reply {
     let parts = [now.as_secs(), now.subsec_micros().into()];
     Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())
-}
-
-/// Executes an ACL command on a connection of the user with this name.
-pub fn execute_acl(command: &Command, user: &str) -> CommandResult {
-    let whoami = || single_subcommand(Id::Acl, command, "whoami", Reply::text(user));
-    subcommand_help(Id::Acl, command).map_or_else(whoami, Ok)
 }
 
 /// Handles a command that has a single subcommand besides HELP.

@@ -80,8 +80,8 @@ impl SlowLog {
         self.latest.iter().take(DEFAULT_COUNT).map(|(_, slow)| slow)
     }
 
-    /// Executes a SLOWLOG command.
-    pub fn execute(&mut self, command: &Command) -> CommandResult {
+    /// Executes a SLOWLOG command. Unless `shows_arguments`, an entry has only its command's name.
+    pub fn execute(&mut self, command: &Command, shows_arguments: bool) -> CommandResult {
         let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
         match (subcommand.as_slice(), command.len()) {
             (b"get", 2 | 3) => {
@@ -92,7 +92,8 @@ impl SlowLog {
                         .and_then(|count| usize::try_from(count).ok())
                         .ok_or("ERR count should be greater than or equal to -1")?,
                 };
-                Ok(Reply::Array(self.latest.iter().take(count).map(describe).collect()))
+                let entries = self.latest.iter().take(count);
+                Ok(Reply::Array(entries.map(|entry| describe(entry, shows_arguments)).collect()))
             }
             (b"len", 2) => Ok(Reply::count(self.latest.len())),
             (b"reset", 2) => {
@@ -111,10 +112,10 @@ impl SlowLog {
     }
 }
 
-fn describe((number, slow): &(u64, SlowCommand)) -> Reply {
+fn describe((number, slow): &(u64, SlowCommand), shows_arguments: bool) -> Reply {
     let integer = |number: u128| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let words =
-        (0..slow.command.len()).map(|position| Reply::value(slow.command.arg_bytes(position)));
+    let n_words = if shows_arguments { slow.command.len() } else { 1 };
+    let words = (0..n_words).map(|position| Reply::value(slow.command.arg_bytes(position)));
     Reply::Array(vec![
         integer((*number).into()),
         integer(slow.finished_at.as_secs().into()),
@@ -170,7 +171,7 @@ mod tests {
         record(&["DEL"; 40]);
         let mut send = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
-            log.execute(&command).unwrap_or_else(Reply::Error)
+            log.execute(&command, true).unwrap_or_else(Reply::Error)
         };
         assert_eq!(send("SLOWLOG LEN"), Reply::Integer(128));
         let Reply::Array(latest) = send("slowlog get 2") else { panic!("expected an array") };
@@ -185,11 +186,13 @@ mod tests {
         }
         let (_, latest) = log.latest.front().cloned().unwrap();
         log.record(SlowCommand { duration: Duration::from_micros(1_012_345), ..latest });
-        let latest = format!("{:?}", log.execute(&Command::new(&["SLOWLOG", "GET", "1"])));
+        let latest = format!("{:?}", log.execute(&Command::new(&["SLOWLOG", "GET", "1"]), true));
+        let hidden = format!("{:?}", log.execute(&Command::new(&["SLOWLOG", "GET", "1"]), false));
+        assert_eq!((latest.matches("DEL").count(), hidden.matches("DEL").count()), (31, 1));
         assert!(latest.contains("1012345"), "the second part adds one second: {latest}");
         let mut send = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
-            log.execute(&command).unwrap_or_else(Reply::Error)
+            log.execute(&command, true).unwrap_or_else(Reply::Error)
         };
         assert_eq!(send("SLOWLOG LEN"), Reply::Integer(128));
         assert_eq!(send("SLOWLOG RESET"), Reply::Ok);

@@ -131,7 +131,7 @@ impl Transaction {
 
     /// The commands, each with the database that is selected after it, if the first starts in
     /// `current`.
-    pub(super) fn with_databases(&self, current: u8) -> impl Iterator<Item = (&Command, u8)> {
+    pub fn with_databases(&self, current: u8) -> impl Iterator<Item = (&Command, u8)> {
         self.commands.iter().scan(current, move |database, command| {
             *database = selected_by(command, current).unwrap_or(*database);
             Some((command, *database))
@@ -205,7 +205,7 @@ impl Transaction {
         &mut self,
         spec: Option<&CommandSpec>,
         command: &Command,
-        rights: Rights,
+        rights: &Rights,
         database: u8,
         max_bytes: usize,
         is_router: bool,
@@ -221,10 +221,10 @@ impl Transaction {
                 return None;
             }
             Some(spec)
-                if let Err(error) =
+                if let Err(denial) =
                     rights.check(spec, command, self.selected.unwrap_or(database)) =>
             {
-                error.into()
+                rights.error_for(spec, denial).into()
             }
             Some(spec)
                 if spec.id == Id::Select
@@ -293,8 +293,7 @@ pub fn may_be_queued(spec: &CommandSpec) -> bool {
 #[inline]
 pub fn is_answered_by_router(spec: &CommandSpec, command: &Command) -> bool {
     let subcommands: &[&str] = match spec.id {
-        Id::Acl
-        | Id::Command
+        Id::Command
         | Id::Info
         | Id::Module
         | Id::Role
@@ -302,6 +301,7 @@ pub fn is_answered_by_router(spec: &CommandSpec, command: &Command) -> bool {
         | Id::WaitAof
         | Id::ReadOnly
         | Id::ReadWrite => return true,
+        Id::Acl => &["cat", "genpass", "help", "whoami"],
         Id::Client => &["getname", "getredir", "help", "id", "info", "trackinginfo"],
         Id::Config => &["get", "help"],
         Id::Script => &["exists", "help", "load", "show"],

@@ -2,7 +2,7 @@
 //!
 //! They must agree with [`CommandSpec::key_positions`].
 
-use crate::commands::{CommandSpec, Id, Keys, Kind};
+use crate::commands::{CommandSpec, Id, KeyPermission, Keys};
 use crate::redis::Reply;
 
 /// Finds one run of keys.
@@ -43,6 +43,10 @@ pub(super) fn of(spec: &CommandSpec) -> Vec<KeySpec> {
             vec![KeySpec(Begin::Keyword("STREAMS", first - 1), Find::Half)]
         }
         _ if last == 0 => vec![counted()],
+        _ if spec.key_permission(0) != spec.key_permission(1) => {
+            let others = Find::Range { last: i64::from(last.min(0)), step };
+            vec![KeySpec(Begin::Index(first), ONE_KEY), KeySpec(Begin::Index(first + 1), others)]
+        }
         _ => {
             let last = i64::from(last) - if last < 0 { 0 } else { integer(first) };
             vec![KeySpec(Begin::Index(first), Find::Range { last, step })]
@@ -56,19 +60,27 @@ pub(super) fn fixed_range(key_specs: &[KeySpec]) -> [i64; 3] {
     let Some(&KeySpec(Begin::Index(first), Find::Range { last, step })) = key_specs.first() else {
         return [0; 3];
     };
-    let first = integer(first);
-    [first, if last < 0 { last } else { first + last }, integer(step)]
+    // Two adjacent runs, as in COPY, form one.
+    let (start, last) = match key_specs.get(1) {
+        Some(&KeySpec(Begin::Index(second), Find::Range { last, .. })) => (second, last),
+        _ => (first, last),
+    };
+    [integer(first), if last < 0 { last } else { integer(start) + last }, integer(step)]
 }
 
-/// What a command may do to any of its keys. The table does not tell sources from destinations.
-pub(super) fn flags(spec: &CommandSpec) -> Reply {
-    let flags: &[&str] =
-        if spec.kind == Kind::Write { &["RW", "access", "update"] } else { &["RO", "access"] };
+/// What a command may do to a key.
+pub(super) fn flags(needed: KeyPermission) -> Reply {
+    let flags: &[&str] = match needed {
+        KeyPermission::Any => &["RO"],
+        KeyPermission::R => &["RO", "access"],
+        KeyPermission::W => &["RW", "update"],
+        KeyPermission::RW => &["RW", "access", "update"],
+    };
     Reply::Set(flags.iter().copied().map(Reply::Simple).collect())
 }
 
 impl KeySpec {
-    pub(super) fn describe(&self, spec: &CommandSpec) -> Reply {
+    pub(super) fn describe(&self, needed: KeyPermission) -> Reply {
         let begin = match self.0 {
             Begin::Index(index) => rule("index", [("index", Reply::count(index))]),
             Begin::Keyword(keyword, from) => {
@@ -88,7 +100,7 @@ impl KeySpec {
                 numeric("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", integer(step))])
             }
         };
-        Reply::fields([("flags", flags(spec)), ("begin_search", begin), ("find_keys", find)])
+        Reply::fields([("flags", flags(needed)), ("begin_search", begin), ("find_keys", find)])
     }
 }
 

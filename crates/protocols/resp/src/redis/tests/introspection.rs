@@ -90,9 +90,9 @@ fn key_specifications_have_the_format_of_redis() {
     let key_specs = |name| text(&info(name)[8..9]);
     assert_eq!(
         key_specs("zunionstore"),
-        "flags RW access update begin_search type index spec index 1 \
+        "flags RW update begin_search type index spec index 1 \
          find_keys type range spec lastkey 0 keystep 1 limit 0 \
-         flags RW access update begin_search type index spec index 2 \
+         flags RO access begin_search type index spec index 2 \
          find_keys type keynum spec keynumidx 0 firstkey 1 keystep 1"
     );
     assert!(key_specs("msetex").ends_with("keynumidx 0 firstkey 1 keystep 2"));
@@ -115,12 +115,12 @@ fn flags_and_tips_keep_clients_from_caching_what_they_must_not() {
 #[test]
 fn the_list_has_subcommands_and_can_be_filtered() {
     let list = |filter| text(&elements(&format!("COMMAND LIST FILTERBY {filter}")));
-    assert_eq!(list("PATTERN MODULE*"), "module|help module|list module");
+    assert_eq!(list("PATTERN MODULE*"), "module|list module|help module");
     assert_eq!(list("MODULE json"), "");
     assert_eq!(list("ACLCAT nothing"), "");
     assert!(list("ACLCAT scripting").starts_with("eval eval_ro evalsha "));
     let admin = list("ACLCAT admin");
-    assert!(admin.contains(" config|set ") && !admin.contains("config|get"), "{admin}");
+    assert!(admin.contains(" config|set ") && !admin.contains("config|help"), "{admin}");
     for line in ["COMMAND LIST a", "COMMAND LIST FILTERBY a b", "COMMAND LIST FILTERBY PATTERN"] {
         assert_eq!(send(line), Err("ERR syntax error".into()), "{line}");
     }

@@ -1,6 +1,8 @@
 use super::{command, encoded};
 use crate::commands::{Rights, Role, lookup};
-use crate::redis::{PasswordCheck, Reply, Session, Unlisted, User, WatchedKey, limits_before_auth};
+use crate::redis::{
+    Origin, PasswordCheck, Reply, Session, Unlisted, User, WatchedKey, limits_before_auth,
+};
 use crate::{Command, CommandDecoder, Decoded, Limits, Protocol};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
@@ -13,12 +15,12 @@ fn session() -> Session {
 
 fn password(name: &[u8], given: &[u8]) -> PasswordCheck {
     match (name, given) {
-        (b"default", b"secret") => PasswordCheck::Correct(User::DEFAULT),
+        (b"default", b"secret") => PasswordCheck::Correct(User::default()),
         (b"ann", b"hers") => PasswordCheck::Correct(User {
             id: User::id_of(b"ann"),
             name: "ann".into(),
             rights: Rights::of(Role::Read),
-            is_listed: true,
+            origin: Origin::File,
         }),
         (b"default", b"unreadable") => PasswordCheck::Unavailable,
         _ => PasswordCheck::Incorrect,
@@ -187,23 +189,21 @@ fn a_transaction_is_aborted_by_a_forbidden_command_or_a_lowered_role() {
 }
 
 #[test]
-fn a_transaction_is_aborted_when_its_user_loses_a_database() {
-    let rights = |list: &str| Rights {
-        role: Role::Write,
-        databases: ring::DatabaseSet::parse(list.as_bytes()),
-    };
-    let all = Rights::of(Role::Write);
+fn a_transaction_is_aborted_when_its_user_loses_the_right_to_a_command() {
+    let rights = |list: &[u8]| Rights::confined(Role::Write, list.iter().copied().collect());
+    let all = || Rights::of(Role::Write);
     for (before, after, is_kept) in [
-        (rights("0"), rights("0,1"), true),
-        (rights("0"), all, true),
-        (rights("0,1"), rights("0,2"), false),
-        (all, rights("0"), false),
+        (rights(&[0]), rights(&[0, 1]), true),
+        (rights(&[0]), all(), true),
+        (all(), rights(&[0]), true),
+        (rights(&[0, 1]), rights(&[1, 2]), false),
+        (all(), Rights::of(Role::Read), false),
     ] {
         let mut session = session().locked();
         check(&mut session, &[("AUTH ann hers", "+OK")]);
-        session.set_rights(before);
+        session.set_rights(before.clone());
         check(&mut session, &[("MULTI", "+OK"), ("SET k v", "+QUEUED")]);
-        session.set_rights(after);
+        session.set_rights(after.clone());
         let transaction = session.end_transaction(&command("EXEC"));
         assert_eq!(transaction.is_some(), is_kept, "{before} to {after}");
     }

@@ -1,0 +1,82 @@
+//! The audit log of `ringkv local`.
+
+use resp::commands::Role;
+use testkit::until;
+
+use super::{CANARY, Client, Cluster, USERS, WireReplies as _, basic, request};
+
+/// Waits for a line that has all these parts.
+fn expect_entry(cluster: &Cluster, parts: &[&str]) {
+    let has_all = |line: &str| line.contains(" audit ") && parts.iter().all(|it| line.contains(it));
+    until(&parts.join(" "), || cluster.local.output().lines().any(has_all));
+}
+
+fn count_entries(cluster: &Cluster, part: &str) -> usize {
+    cluster.local.output().lines().filter(|it| it.contains(" audit ") && it.contains(part)).count()
+}
+
+#[test]
+fn administration_is_recorded_by_default_and_refusals_are_summed() {
+    let mut cluster = Cluster::start("");
+    let mut admin = cluster.client(Role::Admin);
+    let address = format!("client=\"{}\"", admin.stream().local_addr().expect("an address"));
+    admin.check(&[
+        ("CLIENT SETNAME on\"call", "+OK"),
+        (&format!("SET k {CANARY}"), "+OK"),
+        (&format!("ACL SETUSER temp on >{CANARY}"), "+OK"),
+        (&format!("CONFIG SET requirepass {CANARY}"), "-ERR"),
+        ("CLIENT KILL ADDR a\nforged", ":0"),
+        ("FLUSHALL", "+OK"),
+    ]);
+    let who = [&address, "user=\"admin\"", "protocol=\"RESP\"", r#"client_name="on\"call""#];
+    for what in [
+        r#"action="flushall" outcome="ok""#,
+        r#"action="acl|setuser" object="temp" outcome="ok""#,
+        r#"action="config|set" object="requirepass" outcome="ERR""#,
+    ] {
+        expect_entry(&cluster, &[&who[..], &[what]].concat());
+    }
+    let send = |role, line, body| request(cluster.local.http, &basic(role), line, body).0;
+    assert_eq!(send("admin:pw-admin", "POST /pipeline", "SELECT 2\r\nFLUSHDB\r\n"), 200);
+    assert_eq!(send("admin:pw-admin", "POST /scale", "?"), 400);
+    assert_eq!(send("write:pw-write", "POST /scale", "?"), 403);
+    expect_entry(&cluster, &[r#"user="admin" protocol="HTTP" database=2 action="flushdb""#]);
+    expect_entry(&cluster, &["user=\"admin\"", r#"action="POST /scale" outcome="400""#]);
+    expect_entry(&cluster, &["user=\"write\"", r#"action="POST /scale" outcome="NOPERM""#]);
+
+    cluster.write("users", &USERS.replace("write write", "write admin"));
+    expect_entry(&cluster, &[r#"action="user changed" object="write""#]);
+    cluster.client(Role::Read).check(&[("DEL k", "-NOPERM"); 50]);
+    cluster.local.stop().expect("a clean stop");
+    expect_entry(&cluster, &["user=\"read\"", r#"action="del" outcome="NOPERM" count=49"#]);
+    assert_eq!(["\"del\"", "\"set\"", "login"].map(|it| count_entries(&cluster, it)), [2, 0, 0]);
+    let log = cluster.local.output();
+    assert!(!log.contains(CANARY) && !log.contains("\nforged"), "{log}");
+}
+
+#[test]
+fn logins_and_the_writes_of_some_keys_can_be_added() {
+    let cluster = Cluster::with_shards(2, "--audit-logins --audit-keys pay:*");
+    let mut writer: Client = cluster.client(Role::Write);
+    writer.check(&[
+        (&format!("MSET other {CANARY} pay:1 {CANARY}"), "+OK"),
+        ("SET other x", "+OK"),
+        ("GET pay:1", "$"),
+        ("MULTI", "+OK"),
+        ("UNLINK pay:1", "+QUEUED"),
+        ("EXEC", "*1"),
+    ]);
+    assert_eq!(
+        request(cluster.local.http, &basic("write:pw-write"), "PUT /kv/pay:2", CANARY).0,
+        201
+    );
+    for what in [
+        r#"action="login" outcome="ok""#,
+        r#"action="mset" object="pay:1" outcome="ok""#,
+        r#"action="unlink" object="pay:1" outcome="ok""#,
+        r#"action="PUT /kv/{*key}" object="pay:2" outcome="ok""#,
+    ] {
+        expect_entry(&cluster, &["user=\"write\"", what]);
+    }
+    assert_eq!(["pay:", "other", CANARY].map(|part| count_entries(&cluster, part)), [3, 0, 0]);
+}

@@ -1,0 +1,192 @@
+//! Shell. The audit log (ADR 88). Callers only queue entries, and another thread writes them, so a
+//! slow log costs entries, which are counted, and never delays a client.
+
+mod actions;
+mod queue;
+mod refusals;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use resp::redis::{DEFAULT_USER, Session};
+use shard_api::Users;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+pub(crate) use self::actions::{Action, KeyFilter};
+pub(crate) use self::queue::Class;
+use self::queue::Queue;
+pub(crate) use self::refusals::{Reason, Refusal, Refusals};
+
+/// How often the sums of repeated entries are checked for being due.
+const SUM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// An entry has at most this many bytes of a client's name.
+const MAX_CLIENT_NAME_BYTES: usize = 128;
+/// Stands for a name that is no user's, and may be a password in the wrong place.
+pub(crate) const UNKNOWN_USER: &str = "(unknown)";
+/// The outcome of an action that has succeeded.
+pub(crate) const SUCCEEDED: &str = "ok";
+
+/// Who has done something, and from where.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Caller {
+    pub(crate) user: String,
+    pub(crate) address: String,
+    /// The name that the client has given itself.
+    pub(crate) name: String,
+    pub(crate) protocol: &'static str,
+}
+
+/// One line of the log. It never holds a value or a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) caller: Caller,
+    pub(crate) action: Action,
+    /// [`SUCCEEDED`], the code of an error reply, an HTTP status, or `unknown`.
+    pub(crate) outcome: String,
+    /// How many occurrences the line stands for.
+    pub(crate) count: u64,
+}
+
+/// A router's audit log, and its refusals.
+#[derive(Debug, Default)]
+pub(crate) struct Audit {
+    queue: Mutex<Queue>,
+    has_entries: Notify,
+    pub(crate) refusals: Mutex<Refusals>,
+    /// The entries for which the queue had no room.
+    pub(crate) dropped: Counter,
+}
+
+/// An action that has started. It is logged when this is dropped, so that a client cannot hide it
+/// by disconnecting.
+pub(crate) struct Pending {
+    audit: Arc<Audit>,
+    entry: Option<Entry>,
+    class: Class,
+}
+
+impl Caller {
+    pub(crate) fn of(session: &Session) -> Self {
+        Self {
+            user: session.user_name().to_owned(),
+            address: session.client_address().to_owned(),
+            name: resp::commands::printable(session.name(), MAX_CLIENT_NAME_BYTES),
+            protocol: "RESP",
+        }
+    }
+
+    /// The address without its port.
+    pub(crate) fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&self.address, |(host, _port)| host)
+    }
+}
+
+impl Pending {
+    /// Drops the entry of an action that has not started after all.
+    pub(crate) fn cancel(mut self) {
+        self.entry = None;
+    }
+
+    pub(crate) fn finish(mut self, outcome: &str) {
+        if let Some(entry) = &mut self.entry {
+            outcome.clone_into(&mut entry.outcome);
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let Some(entry) = self.entry.take() else { return };
+        if !self.audit.queue.lock().push(entry, self.class, Instant::now()) {
+            self.audit.dropped.inc();
+        }
+        self.audit.has_entries.notify_one();
+    }
+}
+
+impl Audit {
+    pub(crate) fn start(self: &Arc<Self>, caller: Caller, action: Action, class: Class) -> Pending {
+        let entry = Entry { caller, action, outcome: "unknown".to_owned(), count: 1 };
+        Pending { audit: Arc::clone(self), entry: Some(entry), class }
+    }
+
+    /// Records a refused login or request, also for ACL LOG.
+    pub(crate) fn refuse(self: &Arc<Self>, caller: Caller, action: Action, refusal: Refusal) {
+        let outcome = if refusal.reason == Reason::Auth { "WRONGPASS" } else { "NOPERM" };
+        self.refusals.lock().record(&caller.user, refusal);
+        self.start(caller, action, Class::Repeated).finish(outcome);
+    }
+
+    /// Records a failed login. `user` is `None` if the name is nobody's.
+    pub(crate) fn refuse_login(self: &Arc<Self>, caller: Caller, user: Option<&str>, now_ms: u64) {
+        let caller = Caller { user: user.unwrap_or(UNKNOWN_USER).to_owned(), ..caller };
+        let client_info =
+            format!("addr={} name={} user={DEFAULT_USER}", caller.address, caller.name);
+        let object = "AUTH".to_owned();
+        let refusal =
+            Refusal { reason: Reason::Auth, context: "toplevel", object, client_info, now_ms };
+        self.refuse(caller, Action::named(Action::LOGIN), refusal);
+    }
+
+    /// Records each user whom a reload of the users file has added, changed or removed.
+    pub(crate) fn record_reload(self: &Arc<Self>, old: &Users, new: &Users) {
+        for name in BTreeSet::from_iter(old.iter().chain(new.iter()).map(|(name, _)| name)) {
+            let change = match (old.get(name), new.get(name)) {
+                (old, new) if old == new => continue,
+                (None, _) => "user added",
+                (_, None) => "user removed",
+                _ => "user changed",
+            };
+            let caller = Caller { protocol: "users file", ..Caller::default() };
+            let action = Action { object: name.to_owned(), ..Action::named(change) };
+            self.start(caller, action, Class::Important).finish(SUCCEEDED);
+        }
+    }
+
+    /// Writes the entries as they arrive, and never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            let has_sums = self.queue.lock().has_sums();
+            tokio::select! {
+                biased;
+                () = self.has_entries.notified() => {}
+                () = sleep(SUM_CHECK_INTERVAL), if has_sums => {}
+            }
+            let entries = self.queue.lock().take(Some(Instant::now()));
+            if !entries.is_empty() {
+                // It fails only if the process is ending.
+                drop(shell::blocking::run(move || entries.iter().for_each(write)).await);
+            }
+        }
+    }
+
+    /// Writes what is left when the router stops.
+    pub(crate) fn flush(&self) {
+        let entries = self.queue.lock().take(None);
+        entries.iter().for_each(write);
+    }
+}
+
+/// The logger quotes and escapes each text, so that none can forge a field or a line.
+fn write(Entry { caller, action, outcome, count }: &Entry) {
+    fn given(text: &str) -> Option<&str> {
+        Some(text).filter(|text| !text.is_empty())
+    }
+    let (client, user, protocol) = (given(&caller.address), given(&caller.user), caller.protocol);
+    let (client_name, count) = (given(&caller.name), Some(*count).filter(|count| *count > 1));
+    let (database, object, outcome) = (action.database, given(&action.object), outcome.as_str());
+    let action = action.name.as_str();
+    if action == Action::LOGIN && outcome != SUCCEEDED {
+        tracing::warn!(target: "audit", client, user, protocol, client_name, count, "login failed");
+    } else {
+        tracing::info!(
+            target: "audit",
+            client, user, protocol, client_name, database, action, object, outcome, count,
+            "audit"
+        );
+    }
+}

@@ -1,0 +1,121 @@
+//! Pure. The subcommands of ACL that show, test and change users.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use resp::Command;
+use resp::commands::{Denial, Kind, lookup, printable};
+use resp::redis::{CommandResult, DEFAULT_USER, Reply};
+use shard_api::{Account, NoPassword};
+
+use crate::accounts::Directory;
+
+/// An error shows this many bytes of a name.
+const MAX_SHOWN_BYTES: usize = 128;
+
+/// The users to set or, with `None`, to delete.
+pub(crate) type Changes<'a> = Vec<(&'a str, Option<Account>)>;
+
+/// Whether this is a well-formed ACL command that [`query`] answers.
+pub(crate) fn is_query(command: &Command) -> bool {
+    match command.len() {
+        2 => command.arg_is(1, "LIST") || command.arg_is(1, "USERS"),
+        3 => command.arg_is(1, "GETUSER"),
+        _ => command.arg_is(1, "DRYRUN"),
+    }
+}
+
+/// Whether this is a well-formed ACL command that [`change`] plans.
+pub(crate) fn is_change(command: &Command) -> bool {
+    command.len() > 2 && (command.arg_is(1, "SETUSER") || command.arg_is(1, "DELUSER"))
+}
+
+/// The user `default` of the single password or, if `is_open`, of a cluster without logins.
+pub(crate) fn builtin_default(is_open: bool) -> Account {
+    let rules = ["on", "~*", "&*", "+@all"].into_iter().chain(is_open.then_some("nopass"));
+    Account::default().with_rules(rules.map(str::as_bytes), NoPassword::Allowed).unwrap_or_default()
+}
+
+/// Answers ACL LIST, USERS, GETUSER or DRYRUN.
+pub(crate) fn query(command: &Command, users: &BTreeMap<&str, &Account>) -> CommandResult {
+    let name = command.arg(2).unwrap_or_default();
+    let named = str::from_utf8(name).ok().and_then(|name| users.get(name));
+    if command.arg_is(1, "LIST") {
+        Ok(Reply::Array(users.iter().map(|(name, it)| Reply::text(it.describe(name))).collect()))
+    } else if command.arg_is(1, "USERS") {
+        Ok(Reply::Array(users.keys().map(|name| Reply::text(*name)).collect()))
+    } else if command.arg_is(1, "GETUSER") {
+        Ok(named.map_or(Reply::Null, |account| describe(account)))
+    } else {
+        let unknown = || format!("ERR User '{}' not found", printable(name, MAX_SHOWN_BYTES));
+        dry_run(command, named.ok_or_else(unknown)?)
+    }
+}
+
+fn describe(account: &Account) -> Reply {
+    let rules = account.rights().rules();
+    let mut fields = vec![
+        ("flags", Reply::Set(account.flags().map(Reply::text).collect())),
+        ("passwords", Reply::Array(account.hashes().map(Reply::text).collect())),
+        ("commands", Reply::text(rules.describe_commands())),
+        ("keys", Reply::text(rules.describe_keys())),
+        ("channels", Reply::text(rules.describe_channels())),
+    ];
+    fields
+        .extend(rules.databases().map(|_| ("databases", Reply::text(rules.describe_databases()))));
+    fields.push(("selectors", Reply::Array(Vec::new())));
+    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+}
+
+/// A confined user is taken to have selected one of its databases.
+fn dry_run(command: &Command, account: &Account) -> CommandResult {
+    let name = command.arg(3).unwrap_or_default();
+    let unknown = || format!("ERR Command '{}' not found", printable(name, MAX_SHOWN_BYTES));
+    let spec = lookup(name).filter(|spec| spec.kind != Kind::Internal).ok_or_else(unknown)?;
+    let tried = command.slice(3..command.len()).filter(|tried| spec.has_arity(tried.len()));
+    let tried = tried.ok_or_else(|| spec.arity_error())?;
+    let rights = account.rights();
+    let database = rights.databases().and_then(|own| own.iter().next()).unwrap_or(0);
+    match rights.check(spec, &tried, database) {
+        // Redis checks the patterns of SORT only when that runs.
+        Ok(()) | Err(Denial::SortPattern) => Ok(Reply::Ok),
+        Err(Denial::UnknownSubcommand(error)) => Err(error.into()),
+        Err(denial) => Ok(Reply::text(format!("This user {}", denial.predicate()))),
+    }
+}
+
+/// Plans ACL SETUSER or DELUSER, and returns its reply too.
+pub(crate) fn change<'a>(
+    command: &'a Command,
+    directory: &Directory,
+    no_password: NoPassword,
+) -> Result<(Changes<'a>, Reply), Cow<'static, str>> {
+    let is_set = command.arg_is(1, "SETUSER");
+    let mut changes = Changes::new();
+    for name in command.args().skip(2).take(if is_set { 1 } else { usize::MAX }) {
+        let name = str::from_utf8(name).map_err(|_| "ERR Usernames must be text in UTF-8")?;
+        let stored = directory.stored.get(name);
+        // A stored user whom the file has come to hide can still be deleted.
+        if name == DEFAULT_USER
+            || directory.file.get(name).is_some() && (is_set || stored.is_none())
+        {
+            let action = if is_set { "changed" } else { "removed" };
+            return Err(format!(
+                "ERR The '{name}' user cannot be {action} by a command; edit the users file or the \
+                 password"
+            )
+            .into());
+        }
+        if is_set {
+            let account = stored.cloned().unwrap_or_default();
+            let account = account.with_rules(command.args().skip(3), no_password);
+            let account =
+                account.map_err(|it| format!("ERR Error in ACL SETUSER modifier: {it}"))?;
+            changes.push((name, Some(account)));
+        } else if stored.is_some() && changes.iter().all(|(other, _)| *other != name) {
+            changes.push((name, None));
+        }
+    }
+    let reply = if is_set { Reply::Ok } else { Reply::count(changes.len()) };
+    Ok((changes, reply))
+}
