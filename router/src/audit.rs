@@ -1,4 +1,4 @@
-//! Shell. The audit log (ADR 88). Callers only queue entries, and another thread writes them, so a
+//! Shell. The audit log (ADR 86). Callers only queue entries, and another thread writes them, so a
 //! slow log costs entries, which are counted, and never delays a client.
 
 mod actions;

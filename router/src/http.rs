@@ -22,7 +22,7 @@ use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use self::routes::Routes;
-use crate::audit::KeyFilter;
+use crate::audit::{KeyFilter, Reason};
 use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
 use crate::memory::Account;
@@ -274,13 +274,21 @@ fn stopping() -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the router is stopping")
 }
 
+/// It is in the extensions of a response if the user's rights forbid the request.
+#[derive(Clone, Debug)]
+struct Refused {
+    reason: Reason,
+    /// The command or key, unless the whole route is forbidden.
+    object: Option<String>,
+}
+
 /// An error response: problem details, plus the current ETag if a precondition failed.
 #[derive(Debug)]
 pub(crate) struct HttpError {
     problem: Problem,
     etag: Option<String>,
     /// The reason and the object, if the user's rights forbid the request.
-    refused: Option<Box<audit::Refused>>,
+    refused: Option<Box<Refused>>,
 }
 
 impl HttpError {

@@ -105,6 +105,9 @@ router:
   threads: 4
   discovery: "off"
   metricsUserNames: true
+  certificateLogins: true
+  auditLogins: true
+  auditKeys: "pay:*"
   slowlogLogSlowerThan: 0
   privateChannels: true
   service:

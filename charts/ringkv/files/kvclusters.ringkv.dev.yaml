@@ -2593,7 +2593,17 @@ spec:
                       rule: >-
                         self.all(key,
                         !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  auditKeys:
+                    maxLength: 1024
+                    nullable: true
+                    type: string
+                  auditLogins:
+                    nullable: true
+                    type: boolean
                   autoscaled:
+                    nullable: true
+                    type: boolean
+                  certificateLogins:
                     nullable: true
                     type: boolean
                   containerSecurityContext:
@@ -4209,8 +4219,8 @@ spec:
                   usersSecret:
                     description: |-
                       Name of a Secret whose key `users` lists additional users, one per line, as `NAME ROLE
-                      PASSWORD [PASSWORD]`. The roles are read, write and admin. The first two can be confined to
-                      databases, as in `write:1,2`. Changes need no restart.
+                      PASSWORD [PASSWORD]`. The roles are monitor, read, write and admin, and can name databases,
+                      as in `write:1,2`. Redis' ACL lines work too. Changes need no restart.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -6963,10 +6973,25 @@ spec:
                       rule: >-
                         self.all(key,
                         !key.matches('^(ringkv[.]dev/|kubernetes[.]io/|app[.]kubernetes[.]io/(name|instance|component|managed-by)$)'))
+                  auditKeys:
+                    description: Add writes to the keys that match this pattern to the audit log.
+                    maxLength: 1024
+                    nullable: true
+                    type: string
+                  auditLogins:
+                    description: Add successful logins to the audit log. Defaults to false.
+                    nullable: true
+                    type: boolean
                   autoscaled:
                     description: |-
                       Leaves the size of the Deployment `<cluster>-router` to an autoscaler. `replicas` then
                       applies only when there is no router, as in a new cluster or after hibernation.
+                    nullable: true
+                    type: boolean
+                  certificateLogins:
+                    description: >-
+                      Log a client in as the user whom the common name of its certificate names.
+                      Defaults to false.
                     nullable: true
                     type: boolean
                   containerSecurityContext:

@@ -101,8 +101,9 @@ pub(crate) struct LocalArgs {
     /// Let --no-password keep a saved password, as its variable does
     #[arg(long, hide = true)]
     keep_saved_password: bool,
-    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin, or names
-    /// databases as in write:1,2; it is reloaded when it changes [saved]
+    /// File with lines of NAME ROLE PASSWORD, where ROLE is monitor, read, write or admin, or names
+    /// databases as in write:1,2, or with Redis' ACL lines; it is reloaded when it changes
+    /// [saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     users_file: Option<PathBuf>,
     /// Stop using the saved users file

@@ -67,8 +67,9 @@ pub(crate) struct RouterArgs {
     tls_dir: Option<PathBuf>,
     #[command(flatten)]
     access: AccessOptions,
-    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin, or names
-    /// databases as in write:1,2; it is reloaded when it changes [env: RINGKV_USERS_FILE]
+    /// File with lines of NAME ROLE PASSWORD, where ROLE is monitor, read, write or admin, or names
+    /// databases as in write:1,2, or with Redis' ACL lines; it is reloaded when it changes
+    /// [env: RINGKV_USERS_FILE]
     #[arg(long, value_name = "FILE")]
     users_file: Option<PathBuf>,
     #[command(flatten)]

@@ -15,8 +15,8 @@ differ from Redis.
 In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. A command can
 combine any keys [atomically](../develop/transactions.md).
 
-Each command needs at least the listed [role](../operate/users.md#roles). The roles are, in
-ascending order, `read`, `write` and `admin`. `ACL CAT` lists the commands of each ACL category.";
+Each command needs at least the listed [role](../operate/security.md#users-and-roles). The roles
+are, in ascending order, `read`, `write` and `admin`. `ACL CAT` lists the commands of a category.";
 
 const KVCLUSTER_INTRODUCTION: &str = "\
 A `KvCluster` describes one ringkv cluster, with the same fields in `ringkv.dev/v1` and `v1alpha1`.

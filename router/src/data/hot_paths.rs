@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use resp::commands::{Rights, Role};
+use resp::commands::{Rights, Rules};
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value};
 use ring::{KeyHash, Point, Ring, RingDocument};
 use router_protocol::read_header;
@@ -86,11 +86,26 @@ impl Relay {
         Self { worker, client, shards, now: Instant::now(), _tasks: tasks }
     }
 
+    /// Gives the client these ACL rules in place of the role `admin`.
+    ///
+    /// # Panics
+    /// Panics if the rules are invalid.
+    pub fn restrict(&self, rules: &str) {
+        let rights = Rights::with_rules(Rules::parse(rules).expect("valid rules"));
+        self.client.state.borrow_mut().session.set_rights(rights);
+    }
+
     /// Returns the index of the shard that a single-key command is routed to.
     pub fn shard_of(&self, command: &Command) -> Option<u32> {
         let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
-        let rights = &Rights::of(Role::Admin);
-        match route(command, rights, KeyHash::default(), || Point::MIN, max_keys_bytes) {
+        let state = self.client.state.borrow();
+        match route(
+            command,
+            state.session.rights(),
+            KeyHash::default(),
+            || Point::MIN,
+            max_keys_bytes,
+        ) {
             Route::One { point, .. } => {
                 self.worker.owner(point, true).ok().map(|owned| owned.shard)
             }

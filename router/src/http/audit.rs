@@ -9,19 +9,11 @@ use resp::Command;
 use resp::commands::{Role, lookup, printable};
 use shell::clock::{Clock as _, SystemClock};
 
-use super::{Api, kv};
-use crate::audit::{Action, Caller, Class, Pending, Reason, Refusal, SUCCEEDED};
+use super::{Api, Refused, kv};
+use crate::audit::{Action, Caller, Class, Pending, Refusal, SUCCEEDED};
 
 /// An entry shows this many bytes of a query.
 const MAX_QUERY_BYTES: usize = 256;
-
-/// It is in the extensions of a response if the user's rights forbid the request.
-#[derive(Clone, Debug)]
-pub(super) struct Refused {
-    pub(super) reason: Reason,
-    /// The command or key, unless the whole route is forbidden.
-    pub(super) object: Option<String>,
-}
 
 /// Middleware that follows the login.
 pub(super) async fn record(

@@ -11,8 +11,7 @@ use resp::Command;
 use resp::commands::{Denial, Id, Rights, Role, lookup};
 use shard_api::Problem;
 
-use super::audit::Refused;
-use super::{Api, HttpError};
+use super::{Api, HttpError, Refused};
 use crate::audit::Reason;
 
 /// What a route demands of a user.

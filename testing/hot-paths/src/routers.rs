@@ -12,6 +12,10 @@ const N_SHARDS: u128 = 5;
 pub(crate) const CASES: &[Case] = &[
     Case::short("router/find the shard of a GET", find),
     Case::short("router/relay a GET", || relay((0..N_INPUTS).map(inputs::get), 1)),
+    Case::short("router/relay a GET under ACL rules", || get_under("~* &* +@all -@dangerous")),
+    Case::short("router/relay a GET under three key patterns", || {
+        get_under("~shop:* %R~catalog:* ~user:* +@all -@dangerous")
+    }),
     Case::short("router/relay a SET of 100 bytes", || relay((0..N_INPUTS).map(inputs::set), 1)),
     Case::long("router/relay 16 GETs of one client", || relay((0..N_INPUTS).map(inputs::get), 16)),
     Case::long("router/relay 100 SETs of one client", || relay((0..100).map(inputs::set), 100)),
@@ -33,8 +37,21 @@ fn find() -> Operation {
 
 /// Each operation relays the next batch of commands as one pipeline.
 fn relay(commands: impl IntoIterator<Item = Command>, batch_size: usize) -> Operation {
+    relay_through(relay_of(), commands, batch_size)
+}
+
+fn get_under(rules: &str) -> Operation {
+    let relay = relay_of();
+    relay.restrict(rules);
+    relay_through(relay, (0..N_INPUTS).map(inputs::get), 1)
+}
+
+fn relay_through(
+    mut relay: Relay,
+    commands: impl IntoIterator<Item = Command>,
+    batch_size: usize,
+) -> Operation {
     let commands: Vec<Command> = commands.into_iter().collect();
-    let mut relay = relay_of();
     let rounds: Vec<Round> = commands
         .chunks(batch_size)
         .map(|commands| relay.record(inputs::pipeline(commands.iter().cloned()), shard_reply))

@@ -360,8 +360,8 @@ pub struct Auth {
     #[x_kube(validation = rules::EXISTING_SECRET)]
     pub existing_secret: Option<String>,
     /// Name of a Secret whose key `users` lists additional users, one per line, as `NAME ROLE
-    /// PASSWORD [PASSWORD]`. The roles are read, write and admin. The first two can be confined to
-    /// databases, as in `write:1,2`. Changes need no restart.
+    /// PASSWORD [PASSWORD]`. The roles are monitor, read, write and admin, and can name databases,
+    /// as in `write:1,2`. Redis' ACL lines work too. Changes need no restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::OBJECT_NAME)]

@@ -15,6 +15,7 @@ pub mod commands;
 mod decode;
 pub mod encode;
 mod error;
+mod glob;
 mod inline;
 mod limits;
 mod number;

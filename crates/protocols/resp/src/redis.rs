@@ -11,7 +11,6 @@ mod discovery;
 mod double;
 mod errors;
 mod functions;
-pub(crate) mod glob;
 mod info;
 mod introspection;
 mod latency;
@@ -38,6 +37,7 @@ mod tests;
 
 use std::borrow::Cow;
 
+pub use crate::glob::Glob;
 pub use crate::number::parse_integer;
 pub use acl::execute_acl;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
@@ -59,7 +59,6 @@ pub use functions::{
     Catalog, Function, FunctionReference, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES,
     NO_SUCH_FUNCTION, SCRIPT_FLAGS, is_function_call,
 };
-pub use glob::Glob;
 pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, Origin, PasswordCheck, User};
 pub use markers::{

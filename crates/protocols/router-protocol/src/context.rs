@@ -6,8 +6,8 @@ use resp::redis::OwnDatabases;
 /// A client's identity and settings at the time when a router accepted its command.
 ///
 /// It travels whole on every hop: to a shard, into a transaction across shards, and to another
-/// worker. The router has checked the user's rights, and everything else that does not depend on what
-/// a script does. It has no `Default`, so that no hop can replace it by accident.
+/// worker. The router has checked the user's rights, and everything else that does not depend on
+/// what a script does. It has no `Default`, so that no hop can replace it by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent flags of a wire format")]
 pub struct RequestContext {

@@ -136,7 +136,8 @@ fn invalid_lines_can_be_left_out() {
 #[test]
 fn an_acl_file_of_redis_is_accepted_as_it_is() {
     let file = "user default off nopass sanitize-payload ~* &* +@all\n\
-        USER admin on #2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881 ~* &* +@all\n\
+        USER admin on #2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881 \
+        ~* &* +@all\n\
         user app:prod on >old >new <old db=2,3 ~app:* +@read\n\
         user gone off >x\n\
         user write s3cret\n";

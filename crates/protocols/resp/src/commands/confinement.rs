@@ -1,4 +1,4 @@
-//! Pure. The rules that keep a user inside the databases that their role or their rules name (ADR 27).
+//! Pure. The rules that keep a user inside the databases to which they are confined (ADR 27).
 
 use ring::DatabaseSet;
 

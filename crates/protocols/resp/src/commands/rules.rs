@@ -11,8 +11,7 @@ use super::{
     COMMANDS, Category, CommandSpec, Id, KeyPermission, Kind, Operation, printable,
     sorts_by_other_keys, unknown_subcommand_error,
 };
-use crate::Command;
-use crate::redis::glob;
+use crate::{Command, glob};
 
 /// A denial shows this many bytes of a key or a channel.
 const MAX_SHOWN_BYTES: usize = 128;

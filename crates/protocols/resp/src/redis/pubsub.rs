@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Audience, Namespace, Reply, glob};
+use super::{Audience, Namespace, Reply};
 use crate::commands::{CommandSpec, Id, Rules};
-use crate::{Command, PIECE_BYTES, Protocol, Rope, Value, encode};
+use crate::{Command, PIECE_BYTES, Protocol, Rope, Value, encode, glob};
 
 /// Maximum length of a channel's name, in bytes.
 pub(super) const MAX_CHANNEL_BYTES: usize = 4_096;
