@@ -420,6 +420,7 @@ impl From<Error> for Failure {
             Error::SourceUnavailable { .. }
             | Error::SourceTls { .. }
             | Error::NoImporter(_)
+            | Error::FinishedEarlier(_)
             | Error::FinishUnknown(_) => Self::unavailable(error),
             _ => Self::other(error),
         }

@@ -2,7 +2,8 @@
 //!
 //! The delay precedes the check, so that a guesser cannot take a late reply for a failure and move
 //! on. It has a maximum, and ends for right passwords once one has been sent, so a user who shares
-//! a host with a misconfigured client is never locked out.
+//! a host with a misconfigured client is never locked out. The price is that a guesser on that
+//! host can then tell a failure by its delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -60,12 +60,12 @@ impl ClientRequest {
         }
     }
 
-    /// Appends a user's rules to each call of a script or function.
-    pub(crate) fn attach_rules(&mut self, rules: &[u8]) {
-        let is_script = |it: &&mut Command| lookup(it.name()).is_some_and(CommandSpec::is_script);
-        for call in self.commands_mut().iter_mut().filter(is_script) {
+    /// Appends a user's rules to each call of a script or function, and returns the added bytes.
+    pub(crate) fn attach_rules(&mut self, rules: &[u8]) -> usize {
+        for call in self.commands_mut().iter_mut().filter(|it| is_script_call(it)) {
             *call = runner::attach_rules(call, rules);
         }
+        rules.len() * n_script_calls(self.commands())
     }
 
     /// Whether this is a transaction that does not fit into one command for a shard.
@@ -104,6 +104,15 @@ impl ClientRequest {
     pub(crate) fn has_effects(&self) -> bool {
         self.commands().iter().filter_map(|it| lookup(it.name())).any(CommandSpec::has_effects)
     }
+}
+
+fn is_script_call(command: &Command) -> bool {
+    lookup(command.name()).is_some_and(CommandSpec::is_script)
+}
+
+/// The number of commands that call a script or a function.
+pub(crate) fn n_script_calls(commands: &[Command]) -> usize {
+    commands.iter().filter(|command| is_script_call(command)).count()
 }
 
 /// Whether a command may use a slot that none of its keys has in the client's database: through a

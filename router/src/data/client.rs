@@ -164,7 +164,7 @@ impl Client {
             tracking: None,
             has_untracked_reply: false,
             activity: Activity::new(thread.now()),
-            audit: AuditTrail::default(),
+            audit: AuditTrail::new(thread.audited_keys.is_some()),
             reply_mode: ReplyMode::On,
             departure: Departure::New(0),
         };
@@ -448,7 +448,7 @@ impl ClientState {
     /// Disconnects the client, and drops its commands and replies.
     pub(crate) fn close(&mut self) {
         self.accounting().close();
-        self.audit = AuditTrail::default();
+        self.audit.abandon();
     }
 
     /// Whether the requests in flight should no longer start. In particular, a blocking command

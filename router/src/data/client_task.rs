@@ -130,9 +130,9 @@ pub(crate) async fn run_pipeline(
     deadline: Instant,
     worker: &Rc<Worker>,
 ) {
-    let caller = pipeline.caller.take().map(Box::new);
+    let caller = pipeline.caller.take();
     let client = Client::new(Sink::Pipeline(pipeline), &worker.thread);
-    client.state.borrow_mut().audit.http_caller = caller;
+    caller.into_iter().for_each(|it| client.state.borrow_mut().audit.attribute_to(it));
     client.state.borrow_mut().connection.stop_reading();
     let mut running = pin!(run(&client, worker));
     tokio::select! {

@@ -49,6 +49,9 @@ mod transaction;
 
 pub(crate) use spanning::deliver;
 
+const RIGHTS_CHANGED: &str =
+    "TRYAGAIN the user's rights have changed; the command was not applied; try again";
+
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
 pub(crate) struct DispatchContext<'a> {
     pub(crate) client: &'a Rc<Client>,
@@ -151,7 +154,7 @@ impl ClientState {
         }
         let (len, hash) = (command.raw().len(), self.key_hash());
         let route = route_command(&self.thread, &command, self.session.rights(), hash);
-        if !matches!(route, Route::One { .. }) || self.thread.audited_keys.is_some() {
+        if !matches!(route, Route::One { .. }) || self.audit.covers_writes {
             self.audit_route(&route, &command);
         }
         let (id, work) = match route {
@@ -220,7 +223,7 @@ impl ClientState {
     }
 
     fn accept_exec(&mut self, mut transaction: Transaction, ctx: &DispatchContext) {
-        if self.thread.audited_keys.is_some() {
+        if self.audit.covers_writes {
             self.audit_transaction(&transaction);
         }
         let selected = transaction.selected().filter(|it| *it != self.session.database());
@@ -272,11 +275,11 @@ impl ClientState {
         route: Option<Route>,
         ctx: &DispatchContext,
     ) {
-        if let Some(rules) = self.session.rights().script_rules() {
-            request.attach_rules(rules);
-        }
         let position = self.pipeline.len();
-        let len = request.n_bytes();
+        let mut len = request.n_bytes();
+        if let Some(rules) = self.session.rights().script_rules() {
+            len += request.attach_rules(rules);
+        }
         match self.script_resolver(position).look_up_or_plan(request, route) {
             Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
             Err(reply) => {
@@ -291,7 +294,12 @@ impl ClientState {
     pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
         let lookup = self.pipeline.entry(position).and_then(PipelineEntry::take_lookup);
         let Some((gather, then)) = lookup else { return false };
+        let had_rules = self.pipeline.entry(position).map(|entry| entry.context.has_script_rules);
         let planned = match gather {
+            // The request would run with neither the former role nor the new rules.
+            _ if had_rules != Some(self.session.rights().script_rules().is_some()) => {
+                Err(Reply::Error(RIGHTS_CHANGED.into()))
+            }
             Some(gather) => match gather.finish(&mut self.session) {
                 Value::Error(error) if then.needs_lookup(self.connection.is_pipelining()) => {
                     Err(Reply::Error(String::from_utf8_lossy(&error).into_owned().into()))

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use ring::{KeyHash, Point};
+use ring::{Feature, KeyHash, Point};
 use router_protocol::RequestContext;
 use router_protocol::settings::Closed;
 use runner::{Body, Hints, Limits, Request, Scripts};
@@ -162,6 +162,8 @@ impl Transactions {
         job.spans_shards = request.has_script() && self.leaves_slot(request);
         job.may_be_forwarded = on_databases.is_none()
             && request.is_self_contained()
+            // This worker may learn of the finalization after the one that has admitted the user.
+            && (!request.context().has_script_rules || self.thread.allows(Feature::AclRules))
             && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES;
         job.on_databases = on_databases;
         self.enqueue(request.context().client, job);

@@ -57,6 +57,19 @@ fn a_user_has_only_its_commands_keys_and_channels() {
 }
 
 #[test]
+fn the_rules_that_accompany_scripts_count_towards_the_size_of_a_transaction() {
+    let user = format!("user wordy on >pw-wordy ~{} +@all\n", "k".repeat(30_000));
+    let cluster = start(&user, "--max-clients-bytes 256MiB");
+    let mut client = cluster.client_in("wordy", 0);
+    client.check(&[("MULTI", "+OK")]);
+    for _ in 0..40 {
+        client.send_all(["EVAL return 0"; 100]);
+        client.expect(["QUEUED"; 100]);
+    }
+    client.check(&[("EXEC", "-EXECABORT Transaction discarded because it")]);
+}
+
+#[test]
 fn http_applies_the_same_rules() {
     let cluster = start("exporter monitor pw-exporter\n", "");
     let foreign = format!("key=billing:{CANARY}");

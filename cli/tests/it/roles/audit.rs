@@ -38,6 +38,10 @@ fn administration_is_recorded_by_default_and_refusals_are_summed() {
     }
     let send = |role, line, body| request(cluster.local.http, &basic(role), line, body).0;
     assert_eq!(send("admin:pw-admin", "POST /pipeline", "SELECT 2\r\nFLUSHDB\r\n"), 200);
+    let reserved = "SELECT 18\r\nFLUSHALL\r\nDEL ringkv:users\r\n";
+    assert_eq!(send("admin:pw-admin", "POST /pipeline", reserved), 200);
+    expect_entry(&cluster, &[r#"protocol="HTTP" database=18 action="flushall""#]);
+    expect_entry(&cluster, &[r#"action="del" object="ringkv:users""#]);
     assert_eq!(send("admin:pw-admin", "POST /scale", "?"), 400);
     assert_eq!(send("write:pw-write", "POST /scale", "?"), 403);
     expect_entry(&cluster, &[r#"user="admin" protocol="HTTP" database=2 action="flushdb""#]);
@@ -49,7 +53,7 @@ fn administration_is_recorded_by_default_and_refusals_are_summed() {
     cluster.client(Role::Read).check(&[("DEL k", "-NOPERM"); 50]);
     cluster.local.stop().expect("a clean stop");
     expect_entry(&cluster, &["user=\"read\"", r#"action="del" outcome="NOPERM" count=49"#]);
-    assert_eq!(["\"del\"", "\"set\"", "login"].map(|it| count_entries(&cluster, it)), [2, 0, 0]);
+    assert_eq!(["\"del\"", "\"set\"", "login"].map(|it| count_entries(&cluster, it)), [3, 0, 0]);
     let log = cluster.local.output();
     assert!(!log.contains(CANARY) && !log.contains("\nforged"), "{log}");
 }

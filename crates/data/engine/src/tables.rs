@@ -211,6 +211,8 @@ impl Tables {
         let first = self.next_table_ids();
         let written = write();
         let _exclusive = RwLockUpgradableReadGuard::upgrade(shared);
+        // A flush that has failed meanwhile may have left a manifest that lists its new SST.
+        self.check_manifests(&"a flush has failed")?;
         self.clean_up_after(tree, first, written.and_then(install))
     }
 

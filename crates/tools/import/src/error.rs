@@ -295,6 +295,12 @@ pub enum Error {
         .0.as_ref().map(|note| format!(" (the last one reported: {note})")).unwrap_or_default()
     )]
     NoImporter(Option<String>),
+    /// The last import, whose source this names, copied a part of a server and has finished.
+    #[error(
+        "no importer is running, and the last import, that of {0}, had already finished; if you \
+         meant another one, check why its importer has not started"
+    )]
+    FinishedEarlier(String),
     /// The cut-over did not happen in time. Holds the importer's last report.
     #[error(
         "the import has not finished, and goes on ({0}); stop all writers, let the importer catch \

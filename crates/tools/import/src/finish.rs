@@ -70,12 +70,15 @@ impl<'a> Finish<'a> {
                 let last = heartbeat::read(self.cluster).await?.map(|stored| stored.heartbeat);
                 // An import that did not follow its source says nothing about later writes.
                 let last = last.filter(|last| last.is_following).ok_or(Error::NoImporter(None))?;
-                self.has_ended = Some(true);
                 // The importer of the next application may have failed to start.
-                if let (Some(marker), None) = (&self.marker, self.earlier_attempt) {
-                    let source = marker.source.replace(char::is_control, " ");
-                    progress.warn(format!("the cluster's last import is that of {source}"));
+                if let (Some(marker), None, true) =
+                    (&self.marker, self.earlier_attempt, last.is_partial)
+                {
+                    return Err(Error::FinishedEarlier(
+                        marker.source.replace(char::is_control, " "),
+                    ));
                 }
+                self.has_ended = Some(true);
                 return Ok(Summary {
                     already_finished: self.earlier_attempt.is_none(),
                     ..last.summary

@@ -4,25 +4,40 @@ use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
-use resp::redis::{DATABASES, Transaction};
+use resp::redis::{DATABASES, Transaction, USERS_KEY};
 
 use super::ClientState;
-use crate::audit::{Action, Caller, Class, Pending, Reason, Refusal, SUCCEEDED};
+use crate::audit::{Action, Caller, Class, KeyFilter, Pending, Reason, Refusal, SUCCEEDED};
 use crate::commands::route::Route;
 
 /// The outcome shows at most this many bytes of an error's code, which a script can choose.
 const MAX_CODE_BYTES: usize = 16;
 
 /// The audited commands of a client that have no reply yet.
-#[derive(Default)]
 pub(crate) struct AuditTrail {
     /// By sequence number. A transaction may have several.
     pending: BTreeMap<u64, Vec<Pending>>,
     /// Who has sent a `POST /pipeline`.
-    pub(crate) http_caller: Option<Box<Caller>>,
+    http_caller: Option<Box<Caller>>,
+    /// Whether a write may be audited.
+    pub(crate) covers_writes: bool,
 }
 
 impl AuditTrail {
+    pub(super) const fn new(covers_writes: bool) -> Self {
+        Self { pending: BTreeMap::new(), http_caller: None, covers_writes }
+    }
+
+    /// Names the sender of a `POST /pipeline`, who can also write the record of the stored users.
+    pub(crate) fn attribute_to(&mut self, caller: Caller) {
+        (self.http_caller, self.covers_writes) = (Some(Box::new(caller)), true);
+    }
+
+    /// Logs the commands that will get no reply.
+    pub(super) fn abandon(&mut self) {
+        self.pending.clear();
+    }
+
     /// Logs the command with this sequence number, if it is audited, given the start of its reply.
     #[inline]
     pub(super) fn finish(&mut self, sequence: u64, reply: &[u8]) {
@@ -52,7 +67,6 @@ impl ClientState {
     /// `None` if the commands are the router's own.
     fn caller(&self) -> Option<Caller> {
         match &self.audit.http_caller {
-            _ if self.session.database() >= DATABASES => None,
             Some(caller) => Some(Caller::clone(caller)),
             None => self.connection.is_stream().then(|| Caller::of(&self.session)),
         }
@@ -75,8 +89,12 @@ impl ClientState {
     }
 
     fn audit_command(&mut self, spec: &CommandSpec, command: &Command, database: u8) {
-        let written = || self.thread.audited_keys.as_ref()?.action(spec, command, database);
-        let administrative = Action::administrative(spec, command, database);
+        let is_reserved = database >= DATABASES;
+        let keys = self.thread.audited_keys.as_ref().filter(|_| !is_reserved);
+        let written = || keys?.action(spec, command, database);
+        let users =
+            || is_reserved.then(|| KeyFilter::new(USERS_KEY))??.action(spec, command, database);
+        let administrative = Action::administrative(spec, command, database).or_else(users);
         let (action, class) = match administrative {
             Some(action) => (action, Class::Important),
             None if let Some(action) = written() => (action, Class::Ordinary),

@@ -14,6 +14,7 @@ use super::in_flight::InFlight;
 use super::pipeline::{ENTRY_BYTES, Pipeline};
 use super::retry::Retry;
 use crate::commands::footprint::{footprint, is_forwarded_unchanged};
+use crate::commands::request::n_script_calls;
 use crate::data::thread::Thread;
 use crate::error_replies::MORE_MEMORY;
 use crate::memory::{Account, Denied, Evicted, Lane, Need, RETRY_DELAY, Usage};
@@ -243,7 +244,9 @@ impl Accounting<'_> {
         let is_exec = command.name_is("EXEC");
         let size = if is_exec {
             let overhead = queued.iter().map(|it| footprint(it) - it.raw().len()).sum::<usize>();
-            held + overhead + self.thread.scripts.expansion_bytes(queued)
+            let rules = self.session.rights().script_rules();
+            let attached = rules.map_or(0, |rules| rules.len() * n_script_calls(queued));
+            held + overhead + attached + self.thread.scripts.expansion_bytes(queued)
         } else {
             held - len + footprint(&command)
         };
