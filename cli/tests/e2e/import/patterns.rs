@@ -56,8 +56,7 @@ fn applications_move_into_one_database_without_touching_each_other() -> Result<(
         run(&mut source, "DEL c:0").await?;
         let summary = cut_over(&cluster, importer).await?;
         assert_eq!([&summary["keys"], &summary["cluster_keys"]], [1, 1]);
-        let warnings = finish(&cluster).json().await?["warnings"].to_string();
-        ensure!(warnings.contains("last import") && warnings.contains("'c:*'"), "{warnings}");
+        require_failure(&finish(&cluster), "--only 'c:*', had already finished").await?;
         client.require("MGET a:1 b:1 c:2 own", "[new 2 2 1]").await?;
         client.require("DBSIZE", "4").await
     })
