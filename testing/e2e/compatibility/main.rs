@@ -10,10 +10,10 @@ mod redis_py;
 mod redis_tcl;
 mod scripts;
 
-use std::env;
 use std::path::PathBuf;
+use std::{env, fs};
 
-use e2e::cluster::{LocalCluster, Options};
+use e2e::cluster::{LocalCluster, Options, binary};
 use e2e::scenario;
 
 /// Returns the directory that `variable` names. If it is unset, reports the test as skipped.
@@ -23,6 +23,20 @@ fn directory_or_skip(variable: &str) -> Option<PathBuf> {
         stages::skips::record(format!("{variable} is not set; pass --install to `cargo xtask`"));
     }
     directory
+}
+
+/// The user that clients have before they log in, as in a Redis without a password.
+const OPEN_DEFAULT_USER: &str = "user default on nopass ~* &* +@all";
+
+/// Runs a test against the router of three shards with this users file, which may say `nopass`.
+fn with_users(users: &str, test: impl FnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    fs::write(directory.path().join("users"), users)?;
+    // Redis' tests assume that concurrent commands of two connections run in the order of sending.
+    let options = "--shards 3 --router-threads 1 --users-file users --no-password";
+    let mut cluster = testkit::LocalCluster::start(&binary()?, directory.path(), options)?;
+    test(&format!("127.0.0.1:{}", cluster.resp))?;
+    cluster.stop()
 }
 
 /// What a test connects to.

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{Target, directory_or_skip};
+use crate::{OPEN_DEFAULT_USER, Target, directory_or_skip, with_users};
 
 /// The test files that need only a standalone Redis server.
 const FILES: [&str; 8] = [
@@ -27,6 +27,8 @@ const TIMING_SENSITIVE: [&str; 2] = [
     "tests/test_commands.py::TestRedisCommands::test_interrupted_command",
     "tests/test_commands.py::TestRedisCommands::test_latency_",
 ];
+/// Selects the tests that create users, which takes a cluster with a users file.
+const WITH_USERS: &str = "test_acl_ or test_auth or test_client_kill_filter_by_user";
 const JSON_MERGE: &str = "tests/test_json.py::test_json_merge";
 /// Timeout of each test.
 const TEST_SECONDS: &str = "30";
@@ -46,6 +48,20 @@ fn redis_py_in_a_colocated_database() -> anyhow::Result<()> {
 }
 
 #[test]
+fn acl_in_redis_py() -> anyhow::Result<()> {
+    let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
+    ["--protocol=2", "--protocol=3"].into_iter().try_for_each(|protocol| {
+        with_users(OPEN_DEFAULT_USER, |address| {
+            let arguments = [&[protocol, "-m", MARKS, "-k", WITH_USERS][..], &FILES].concat();
+            let results = pytest(&directory, address, &arguments)?;
+            let list = include_str!("redis_py_acl_failures.txt");
+            let path = "testing/e2e/compatibility/redis_py_acl_failures.txt";
+            check(path, list, Target::Sharded, &results).context(protocol)
+        })
+    })
+}
+
+#[test]
 fn json_in_redis_py() -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
     Target::Sharded.run(async |address| {
@@ -61,7 +77,9 @@ fn json_in_redis_py() -> anyhow::Result<()> {
 }
 
 fn suite(directory: &Path, target: Target, address: &str) -> anyhow::Result<()> {
-    let results = pytest(directory, address, &[&["-m", MARKS][..], &FILES[..]].concat())?;
+    let others = format!("not ({WITH_USERS})");
+    let results =
+        pytest(directory, address, &[&["-m", MARKS, "-k", &others][..], &FILES].concat())?;
     let list = include_str!("redis_py_failures.txt");
     check("testing/e2e/compatibility/redis_py_failures.txt", list, target, &results)
 }

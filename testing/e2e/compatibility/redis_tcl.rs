@@ -10,6 +10,8 @@ use e2e::cluster::Options;
 use crate::expected::{Results, check};
 use crate::{Target, directory_or_skip};
 
+mod acl;
+
 const UNITS: [&str; 28] = [
     "unit/type/string",
     "unit/type/incr",
@@ -94,25 +96,9 @@ fn run(target: Target, units: &[&str]) -> anyhow::Result<()> {
 fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyhow::Result<()> {
     let directory = copy(sources)?;
     remove_hash_tags(directory.path(), units)?;
-    let (host, port) = address.rsplit_once(':').context("no port")?;
-    let skipped = SKIPPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut results = Results::new();
     for unit in units {
-        let output = Command::new("timeout")
-            .args([UNIT_SECONDS, "tclsh", "tests/test_helper.tcl", "--host", host, "--port", port])
-            .args(["--ignore-encoding", "--ignore-digest", "--durable"])
-            .args(skipped.clone().flat_map(|name| ["--skiptest", name]))
-            .args(["--tags", TAGS, "--single", unit])
-            .current_dir(directory.path())
-            .output()
-            .context("cannot start tclsh; on Debian: apt-get install tcl")?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        // Ignore other exit statuses, because some failures are expected.
-        let before = results.len();
-        read(unit, &text, &mut results);
-        let has_finished = output.status.code() != Some(TIMED_OUT) && results.len() > before;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(has_finished, "{unit} did not finish:\n{text}{errors}");
+        run_unit(directory.path(), address, unit, &[], &mut results)?;
     }
     let list = include_str!("redis_tcl_failures.txt");
     // The tests of other units become comments, so that the line numbers stay the same.
@@ -122,6 +108,35 @@ fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyho
     });
     let list = list.collect::<Vec<_>>().join("\n");
     check("testing/e2e/compatibility/redis_tcl_failures.txt", &list, target, &results)
+}
+
+/// Runs a unit of the copy in `directory`, with more `arguments` for the suite.
+fn run_unit(
+    directory: &Path,
+    address: &str,
+    unit: &str,
+    arguments: &[&str],
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let (host, port) = address.rsplit_once(':').context("no port")?;
+    let skipped = SKIPPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let output = Command::new("timeout")
+        .args([UNIT_SECONDS, "tclsh", "tests/test_helper.tcl", "--host", host, "--port", port])
+        .args(["--ignore-encoding", "--ignore-digest", "--durable"])
+        .args(skipped.flat_map(|name| ["--skiptest", name]))
+        .args(["--tags", TAGS, "--single", unit])
+        .args(arguments)
+        .current_dir(directory)
+        .output()
+        .context("cannot start tclsh; on Debian: apt-get install tcl")?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    // Ignore other exit statuses, because some failures are expected.
+    let before = results.len();
+    read(unit, &text, results);
+    let has_finished = output.status.code() != Some(TIMED_OUT) && results.len() > before;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(has_finished, "{unit} did not finish:\n{text}{errors}");
+    Ok(())
 }
 
 /// Copies the suite, which writes to its own directory, then adds the shim and the patches.
