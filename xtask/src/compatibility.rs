@@ -34,9 +34,10 @@ const PROGRAMS: [(&str, &str); 11] = [
 ];
 /// The setup scripts in `compatibility/`: the name of each, what it installs, and the environment
 /// variable that passes the installation directory to the tests.
-const SETUP_SCRIPTS: [(&str, &str, &str); 7] = [
+const SETUP_SCRIPTS: [(&str, &str, &str); 8] = [
     ("django_cacheops", "the tests of django-cacheops", "RINGKV_DJANGO_CACHEOPS"),
     ("go_applications", "Go libraries for Redis", "RINGKV_GO_APPLICATIONS"),
+    ("go_operations", "Vault's Redis plugin and redis_exporter", "RINGKV_GO_OPERATIONS"),
     ("java_applications", "Java libraries for Redis", "RINGKV_JAVA_APPLICATIONS"),
     ("node_applications", "Node.js libraries for Redis", "RINGKV_NODE_APPLICATIONS"),
     ("python_applications", "Python applications for Redis", "RINGKV_PYTHON_APPLICATIONS"),

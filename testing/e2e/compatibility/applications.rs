@@ -12,6 +12,7 @@ use crate::{Target, directory_or_skip};
 mod confined_users;
 mod failovers;
 mod many_jobs;
+mod operations;
 mod several_routers;
 
 /// Environment variable for the directory of the tests whose libraries come from Debian.
