@@ -4,13 +4,22 @@ use std::cmp::Ordering;
 
 use crate::budget::Budget;
 use crate::error::Error;
-use crate::value::{MemberIndex, Type, Value, clamp_index};
+use crate::string::unquote;
+use crate::value::{ChildIndex, Type, Value, clamp_index};
+
+/// The length of the longest escape in normalized text, which stands for one byte.
+const MAX_ESCAPE_BYTES: usize = 6;
 
 /// Orders two scalars of the same type. An integer may equal a floating-point number.
 pub(crate) fn order(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
     match (left.kind(), right.kind()) {
         (Type::Number, Type::Number) => left.number()?.compare(right.number()?),
-        (Type::String, Type::String) => Some(left.content().cmp(&right.content())),
+        (Type::String, Type::String) => {
+            // This much of the longer text has more content than the shorter one.
+            let n_bytes = MAX_ESCAPE_BYTES * (left.text.len().min(right.text.len()) + 1);
+            let [left, right] = [left, right].map(|it| it.text.get(..n_bytes).unwrap_or(it.text));
+            Some(unquote(left).cmp(&unquote(right)))
+        }
         (Type::Boolean, Type::Boolean) | (Type::Null, Type::Null) => {
             Some(left.text.cmp(right.text))
         }
@@ -32,11 +41,11 @@ pub(crate) fn are_same(
     if !left.is_container() || left.text == right.text {
         return Ok(left.text == right.text);
     }
-    let index = (right.kind() == Type::Object).then(|| MemberIndex::new(right));
+    let index = (right.kind() == Type::Object).then(|| ChildIndex::new(right));
     let mut elements = right.children();
     for child in left.children() {
         let other = match &index {
-            Some(index) => index.find(child.name).map(|(_, member)| member),
+            Some(index) => index.find(right, child.name).map(|(_, member)| member),
             None => elements.next(),
         };
         if !other.map_or(Ok(false), |other| are_same(child, other, budget))? {

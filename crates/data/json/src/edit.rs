@@ -15,7 +15,7 @@ use crate::normalize::Fragment;
 use crate::number::Number;
 use crate::path::{Path, Selector, Step};
 use crate::scan::{between, tail};
-use crate::select::follow_from_root;
+use crate::select::Document;
 use crate::value::{Type, Value, clamp_index};
 
 /// Values to insert into arrays.
@@ -111,21 +111,16 @@ impl<'a> Edit<'a> {
         new: &'a Fragment,
         budget: &mut dyn Budget,
     ) -> Result<(), Error> {
-        let is_static = |step: &Step| match &step.selector {
-            Selector::Names(names) => names.len() == 1 && !step.is_recursive,
-            Selector::Indexes(indexes) => indexes.len() == 1 && !step.is_recursive,
-            _ => false,
-        };
-        if !path.steps.iter().all(is_static) {
+        if path.steps.iter().any(|step| step.only_child().is_none()) {
             return Err(Error::NotStatic);
         }
         let Some((Step { selector: Selector::Names(names), .. }, parent)) = path.steps.split_last()
         else {
-            let is_missing = follow_from_root(self.document, &path.steps, budget)?.is_empty();
+            let is_missing = Document::new(self.document).follow(&path.steps, budget)?.is_empty();
             return if is_missing { Err(Error::NoSuchElement) } else { Ok(()) };
         };
         for (object, name) in
-            follow_from_root(self.document, parent, budget)?.into_iter().zip(names)
+            Document::new(self.document).follow(parent, budget)?.into_iter().zip(names)
         {
             if object.kind() == Type::Object && object.member(name).is_none() {
                 check_depth(object.depth + 1 + new.depth)?;
@@ -347,10 +342,10 @@ fn outermost(mut values: Vec<Value<'_>>) -> Vec<Value<'_>> {
     values
 }
 
-const fn check_depth(depth: usize) -> Result<(), Error> {
+pub(crate) const fn check_depth(depth: usize) -> Result<(), Error> {
     if depth <= MAX_DEPTH { Ok(()) } else { Err(Error::TooDeep) }
 }
 
-const fn check_size(n_bytes: usize, max_bytes: usize) -> Result<(), Error> {
+pub(crate) const fn check_size(n_bytes: usize, max_bytes: usize) -> Result<(), Error> {
     if n_bytes <= max_bytes { Ok(()) } else { Err(Error::TooLarge(max_bytes)) }
 }

@@ -12,8 +12,10 @@
 mod budget;
 mod compare;
 mod digits;
+mod draft;
 mod edit;
 mod error;
+mod finder;
 mod format;
 mod merge;
 mod normalize;
@@ -28,13 +30,14 @@ mod value;
 pub use budget::{Allowance, Budget, Exhausted, MAX_DEPTH, MAX_FILTER_DEPTH, MAX_PATH_BYTES};
 pub use compare::position;
 pub use digits::keeps_numbers;
+pub use draft::Draft;
 pub use edit::{Edit, Elements};
 pub use error::{Error, Syntax};
 pub use format::Format;
 pub use normalize::{Fragment, normalize};
 pub use number::{Number, Operation};
 pub use path::Path;
-pub use select::select;
+pub use select::{Document, select};
 pub use string::quote;
 pub use value::{Type, Value};
 

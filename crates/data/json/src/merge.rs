@@ -2,7 +2,7 @@
 
 use crate::budget::Budget;
 use crate::error::Error;
-use crate::value::{MemberIndex, Type, Value};
+use crate::value::{ChildIndex, Type, Value};
 
 /// Appends the result of patching `target` to `out`. New members follow those that remain.
 /// Fails soon after `out` exceeds `max_bytes`.
@@ -25,13 +25,14 @@ pub(crate) fn merge(
         out.extend_from_slice(name);
         out.push(b':');
     };
-    let changes = MemberIndex::new(patch);
+    let changes = ChildIndex::new(patch);
     let mut is_applied = vec![false; changes.len()];
     let mut apply_once =
         |rank: usize| is_applied.get_mut(rank).is_some_and(|it| !std::mem::replace(it, true));
     let object = target.filter(|target| target.kind() == Type::Object);
-    let is_removed =
-        |old: Value<'_>| changes.find(old.name).is_some_and(|(_, it)| it.kind() == Type::Null);
+    let is_removed = |old: Value<'_>| {
+        changes.find(patch, old.name).is_some_and(|(_, it)| it.kind() == Type::Null)
+    };
     let members = object.into_iter().flat_map(|object| object.children_without(is_removed));
     let members = members.map(|it| (it.name, Some(it)));
     for (name, old) in members.chain(patch.children().map(|it| (it.name, None))) {
@@ -39,7 +40,7 @@ pub(crate) fn merge(
         if out.len() > max_bytes {
             return Err(Error::TooLarge(max_bytes));
         }
-        match changes.find(name) {
+        match changes.find(patch, name) {
             Some((rank, change)) => {
                 if apply_once(rank) && change.kind() != Type::Null {
                     begin_member(name, out);

@@ -27,6 +27,25 @@ pub(crate) struct Step {
     pub(crate) selector: Selector,
 }
 
+/// A single name, as a normalized string, or a single index.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Child<'a> {
+    Member(&'a [u8]),
+    Element(i64),
+}
+
+impl Step {
+    /// What the step selects, unless that can be several values.
+    pub(crate) fn only_child(&self) -> Option<Child<'_>> {
+        match &self.selector {
+            _ if self.is_recursive => None,
+            Selector::Names(names) => names.as_array().map(|[name]| Child::Member(name)),
+            Selector::Indexes(indexes) => indexes.as_array().map(|[index]| Child::Element(*index)),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum Selector {
     All,
@@ -50,6 +69,18 @@ pub(crate) enum Filter {
     Matches(Term, Pattern),
     /// Like `Matches`, with an expression that is in the document.
     MatchesTerm(Term, Term),
+}
+
+impl Filter {
+    /// Whether this is a single test that has the same result for every candidate.
+    pub(crate) const fn is_constant(&self) -> bool {
+        let (left, right) = match self {
+            Self::Any(_) | Self::All(_) => return false,
+            Self::Exists(term) | Self::Matches(term, _) => (term, term),
+            Self::Compare(left, _, right) | Self::MatchesTerm(left, right) => (left, right),
+        };
+        !matches!(left, Term::Current(_)) && !matches!(right, Term::Current(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,16 +1,18 @@
 //! Pure. Finds the values that a path selects, in the order in which RedisJSON does.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::ptr;
+use std::rc::Rc;
 
 use crate::budget::Budget;
 use crate::compare::{are_same, order};
 use crate::error::Error;
+use crate::finder::{Finder, VISIT_BYTES};
 use crate::path::{Comparison, Filter, Path, Selector, Step, Term};
 use crate::pattern::Pattern;
-use crate::value::{Type, Value, clamp_index};
-
-/// The work of visiting a value, apart from scanning it, in bytes.
-const VISIT_BYTES: usize = 16;
+use crate::value::{Type, Value};
 
 /// Returns the values that `path` selects in a normalized document. They may repeat, and may
 /// contain each other.
@@ -22,24 +24,77 @@ pub fn select<'a>(
     path: &Path,
     budget: &mut dyn Budget,
 ) -> Result<Vec<Value<'a>>, Error> {
-    follow_from_root(document, &path.steps, budget)
+    Document::new(document).select(path, budget)
 }
 
-/// Like [`select`], for a part of a path.
-pub(crate) fn follow_from_root<'a>(
-    document: &'a [u8],
-    steps: &[Step],
-    budget: &mut dyn Budget,
-) -> Result<Vec<Value<'a>>, Error> {
-    let root = Value::root(document);
-    Search { root, n_held: 0, budget }.follow(root, steps)
+/// A normalized document in which several paths are followed, without a scan for each.
+pub struct Document<'a> {
+    root: Value<'a>,
+    finder: Finder,
+}
+
+impl<'a> Document<'a> {
+    /// Wraps normalized text, without reading it.
+    pub fn new(text: &'a [u8]) -> Self {
+        Self { root: Value::root(text), finder: Finder::default() }
+    }
+
+    /// See [`select`].
+    pub fn select(
+        &mut self,
+        path: &Path,
+        budget: &mut dyn Budget,
+    ) -> Result<Vec<Value<'a>>, Error> {
+        self.follow(&path.steps, budget)
+    }
+
+    /// Like [`Self::select`], for a part of a path.
+    pub(crate) fn follow(
+        &mut self,
+        steps: &[Step],
+        budget: &mut dyn Budget,
+    ) -> Result<Vec<Value<'a>>, Error> {
+        let (root, finder) = (self.root, &mut self.finder);
+        Search { root, finder, n_held: 0, constants: Constants::default(), budget }
+            .follow(root, steps)
+    }
 }
 
 struct Search<'a, 'b> {
     root: Value<'a>,
+    finder: &'b mut Finder,
     /// The matches in all lists, including those of enclosing filters.
     n_held: usize,
+    constants: Constants<'a>,
     budget: &'b mut dyn Budget,
+}
+
+/// The results that are the same for every candidate, by the address of that part of the path.
+#[derive(Default)]
+struct Constants<'a> {
+    terms: BTreeMap<*const Term, Rc<Vec<Value<'a>>>>,
+    /// The matches in `terms`.
+    n_held: usize,
+    filters: BTreeMap<*const Filter, bool>,
+    /// The last expression from the document, by the address of its text.
+    pattern: Option<(*const u8, Option<Pattern>)>,
+}
+
+/// The values of a term.
+enum Values<'a> {
+    Own(Vec<Value<'a>>),
+    Shared(Rc<Vec<Value<'a>>>),
+}
+
+impl<'a> Deref for Values<'a> {
+    type Target = [Value<'a>];
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Own(values) => values,
+            Self::Shared(values) => values,
+        }
+    }
 }
 
 impl<'a> Search<'a, '_> {
@@ -87,6 +142,7 @@ impl<'a> Search<'a, '_> {
             return Ok(());
         }
         // Filters can nest descents, whose depths would add up on the stack.
+        self.visit(start)?;
         let mut open = vec![start.children()];
         while let Some(children) = open.last_mut() {
             let Some(child) = children.next() else {
@@ -94,6 +150,7 @@ impl<'a> Search<'a, '_> {
                 continue;
             };
             self.apply(child, &step.selector, found)?;
+            self.visit(child)?;
             open.push(child.children());
         }
         Ok(())
@@ -105,25 +162,39 @@ impl<'a> Search<'a, '_> {
         selector: &Selector,
         found: &mut Vec<Value<'a>>,
     ) -> Result<(), Error> {
-        self.visit(value)?;
+        self.budget.spend(VISIT_BYTES)?;
         match selector {
-            Selector::All => value.children().try_for_each(|child| self.keep(child, found)),
-            Selector::Names(names) => names.iter().try_for_each(|name| {
+            Selector::All => {
                 self.visit(value)?;
-                value.member(name).map_or(Ok(()), |member| self.keep(member, found))
+                value.children().try_for_each(|child| self.keep(child, found))
+            }
+            Selector::Names(names) => names.iter().try_for_each(|name| {
+                let member = self.finder.member(value, name, self.budget)?;
+                member.map_or(Ok(()), |member| self.keep(member, found))
             }),
             Selector::Indexes(_) | Selector::Slice { .. } if value.kind() != Type::Array => Ok(()),
             Selector::Indexes(indexes) => indexes.iter().try_for_each(|index| {
-                self.visit(value)?;
-                let element = value.children().nth(resolve(value, *index));
+                let element = self.finder.element(value, *index, self.budget)?;
                 element.map_or(Ok(()), |element| self.keep(element, found))
             }),
             Selector::Slice { start, end, step } => {
-                let elements = value.children().take(resolve(value, *end));
-                let mut elements = elements.skip(resolve(value, *start)).step_by(*step);
-                elements.try_for_each(|element| self.keep(element, found))
+                let Some(first) = self.finder.element(value, *start, self.budget)? else {
+                    return Ok(());
+                };
+                let start = self.finder.resolve(value, *start, self.budget)?;
+                let end = self.finder.resolve(value, *end, self.budget)?;
+                for (offset, element) in
+                    (0..end.saturating_sub(start)).zip(value.children_from(first))
+                {
+                    self.budget.spend(element.text.len())?;
+                    if offset.is_multiple_of(*step) {
+                        self.keep(element, found)?;
+                    }
+                }
+                Ok(())
             }
             Selector::Filter(filter) => {
+                self.visit(value)?;
                 for candidate in value.children() {
                     if self.test(candidate, filter)? {
                         self.keep(candidate, found)?;
@@ -135,6 +206,19 @@ impl<'a> Search<'a, '_> {
     }
 
     fn test(&mut self, current: Value<'a>, filter: &Filter) -> Result<bool, Error> {
+        if !filter.is_constant() {
+            return self.test_anew(current, filter);
+        }
+        self.budget.spend(VISIT_BYTES)?;
+        if let Some(holds) = self.constants.filters.get(&ptr::from_ref(filter)) {
+            return Ok(*holds);
+        }
+        let holds = self.test_anew(current, filter)?;
+        self.constants.filters.insert(filter, holds);
+        Ok(holds)
+    }
+
+    fn test_anew(&mut self, current: Value<'a>, filter: &Filter) -> Result<bool, Error> {
         match filter {
             Filter::Any(filters) | Filter::All(filters) => {
                 let decisive = matches!(filter, Filter::Any(_));
@@ -153,8 +237,7 @@ impl<'a> Search<'a, '_> {
                 Ok(holds != matches!(comparison, Comparison::NotEqual))
             }
             Filter::Matches(term, pattern) => {
-                for value in self.evaluate(current, term)? {
-                    self.visit(value)?;
+                for &value in &*self.evaluate(current, term)? {
                     if self.search(value, pattern)? {
                         return Ok(true);
                     }
@@ -166,8 +249,17 @@ impl<'a> Search<'a, '_> {
                     if source.kind() != Type::String {
                         return Ok(false);
                     }
-                    let pattern = Pattern::compile(&source.content(), search.budget)?;
-                    pattern.map_or(Ok(false), |pattern| search.search(value, &pattern))
+                    let address = source.text.as_ptr();
+                    let pattern = match search.constants.pattern.take() {
+                        Some((last, pattern)) if last == address => pattern,
+                        _ => {
+                            search.visit(source)?;
+                            Pattern::compile(&source.content(), search.budget)?
+                        }
+                    };
+                    let holds = pattern.as_ref().map_or(Ok(false), |it| search.search(value, it));
+                    search.constants.pattern = Some((address, pattern));
+                    holds
                 })
             }
         }
@@ -184,10 +276,9 @@ impl<'a> Search<'a, '_> {
         self.n_held += lefts.len();
         let rights = self.evaluate(current, right)?;
         self.n_held -= lefts.len();
-        for left in lefts {
-            for &right in &rights {
-                self.visit(left)?;
-                self.visit(right)?;
+        for &left in &*lefts {
+            for &right in &*rights {
+                self.budget.spend(2 * VISIT_BYTES + left.text.len().min(right.text.len()))?;
                 if test(self, left, right)? {
                     return Ok(true);
                 }
@@ -197,19 +288,29 @@ impl<'a> Search<'a, '_> {
     }
 
     fn search(&mut self, value: Value<'_>, pattern: &Pattern) -> Result<bool, Error> {
+        self.visit(value)?;
         Ok(value.kind() == Type::String && pattern.is_in(&value.content(), self.budget)?)
     }
 
-    /// The values of a term.
-    fn evaluate<'t>(&mut self, current: Value<'a>, term: &'t Term) -> Result<Vec<Value<'t>>, Error>
+    fn evaluate<'t>(&mut self, current: Value<'a>, term: &'t Term) -> Result<Values<'t>, Error>
     where
         'a: 't,
     {
         self.budget.spend(VISIT_BYTES)?;
         match term {
-            Term::Literal(text) => Ok(vec![Value::root(text)]),
-            Term::Current(steps) => self.follow(current, steps),
-            Term::Root(steps) => self.follow(self.root, steps),
+            Term::Literal(text) => Ok(Values::Own(vec![Value::root(text)])),
+            Term::Current(steps) => self.follow(current, steps).map(Values::Own),
+            Term::Root(steps) => {
+                if let Some(values) = self.constants.terms.get(&ptr::from_ref(term)) {
+                    return Ok(Values::Shared(Rc::clone(values)));
+                }
+                let values = Rc::new(self.follow(self.root, steps)?);
+                if self.constants.n_held + values.len() <= self.budget.max_matches() {
+                    self.constants.n_held += values.len();
+                    self.constants.terms.insert(term, Rc::clone(&values));
+                }
+                Ok(Values::Shared(values))
+            }
         }
     }
 }
@@ -232,9 +333,4 @@ fn compare(
         Comparison::GreaterOrEqual => Ordering::is_ge,
     };
     Ok(order(left, right).is_some_and(accepts))
-}
-
-/// Converts an index to one from the start. Only a negative index needs the array's length.
-fn resolve(array: Value<'_>, index: i64) -> usize {
-    clamp_index(index, if index < 0 { array.children().count() } else { usize::MAX })
 }

@@ -1,5 +1,6 @@
 //! Pure. Tests of normalization, paths and formatting.
 
+mod costs;
 mod limits;
 mod model;
 mod patterns;

@@ -101,7 +101,15 @@ impl<'a> Value<'a> {
     /// The elements of an array or the members of an object. Other values have none.
     pub fn children(self) -> impl Iterator<Item = Self> {
         // The limit ends every recursion, even in damaged text.
-        let mut at = if self.is_container() && self.depth < MAX_DEPTH { 1 } else { usize::MAX };
+        self.children_at(if self.is_container() && self.depth < MAX_DEPTH { 1 } else { usize::MAX })
+    }
+
+    /// A child, and those that follow it.
+    pub(crate) fn children_from(self, first: Self) -> impl Iterator<Item = Self> {
+        iter::once(first).chain(self.children_at(first.end() - self.start + 1))
+    }
+
+    fn children_at(self, mut at: usize) -> impl Iterator<Item = Self> {
         iter::from_fn(move || {
             let child = self.child_at(at)?;
             at = child.end() - self.start + 1;
@@ -130,6 +138,12 @@ impl<'a> Value<'a> {
     /// The child that starts, with its name, at this position in the text of a container.
     #[inline]
     fn child_at(self, at: usize) -> Option<Self> {
+        self.child_with_end(at, value_end)
+    }
+
+    /// Like [`Self::child_at`]. `end` gets the text and the start of the value, and finds its end.
+    #[inline]
+    fn child_with_end(self, at: usize, end: impl Fn(&[u8], usize) -> usize) -> Option<Self> {
         let inside = between(self.text, 0, self.text.len().checked_sub(1)?);
         inside.get(at)?;
         let mut name: &[u8] = &[];
@@ -138,7 +152,7 @@ impl<'a> Value<'a> {
             name = between(inside, at, string_end(inside, at));
             start += name.len() + 1;
         }
-        let text = inside.get(start..value_end(inside, start))?;
+        let text = inside.get(start..end(inside, start))?;
         Some(Self { text, name, start: self.start + start, depth: self.depth + 1 })
     }
 
@@ -163,32 +177,40 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Finds the members of an object in logarithmic time. It takes one word for each member.
-pub(crate) struct MemberIndex<'a> {
-    object: Value<'a>,
-    /// The positions in the object's text, by name. No name in quotes is a prefix of another, so
-    /// the texts from these positions on are in the same order.
-    positions: Vec<usize>,
+/// Finds the children of a container without scanning them. It takes eight bytes for each.
+pub(crate) struct ChildIndex {
+    /// Where each child starts and ends in the container's text. Members are sorted by name. No
+    /// name in quotes is a prefix of another, so the texts from their starts on have that order.
+    spans: Vec<(u32, u32)>,
 }
 
-impl<'a> MemberIndex<'a> {
-    pub(crate) fn new(object: Value<'a>) -> Self {
-        let mut positions =
-            Vec::from_iter(object.children().map(|it| it.item_start() - object.start));
-        positions.sort_unstable_by_key(|at| tail(object.text, *at));
-        Self { object, positions }
+impl ChildIndex {
+    pub(crate) fn new(container: Value<'_>) -> Self {
+        let offset = |at: usize| u32::try_from(at - container.start).unwrap_or(u32::MAX);
+        let spans = container.children().map(|it| (offset(it.item_start()), offset(it.end())));
+        let mut spans = Vec::from_iter(spans);
+        if container.kind() == Type::Object {
+            spans.sort_unstable_by_key(|(at, _)| tail(container.text, *at as usize));
+        }
+        Self { spans }
     }
 
     pub(crate) const fn len(&self) -> usize {
-        self.positions.len()
+        self.spans.len()
+    }
+
+    /// Returns an element by its position, or a member by its rank among the names.
+    pub(crate) fn get<'a>(&self, container: Value<'a>, rank: usize) -> Option<Value<'a>> {
+        let (at, end) = *self.spans.get(rank)?;
+        container.child_with_end(at as usize, |_, _| end as usize)
     }
 
     /// Finds a member by its name in quotes. Also returns its rank among the names.
-    pub(crate) fn find(&self, name: &[u8]) -> Option<(usize, Value<'a>)> {
-        let rank = self.positions.partition_point(|at| tail(self.object.text, *at) < name);
-        let at = *self.positions.get(rank)?;
-        let is_found = tail(self.object.text, at).starts_with(name);
-        if is_found { Some((rank, self.object.child_at(at)?)) } else { None }
+    pub(crate) fn find<'a>(&self, object: Value<'a>, name: &[u8]) -> Option<(usize, Value<'a>)> {
+        let text_from = |(at, _): &(u32, u32)| tail(object.text, *at as usize);
+        let rank = self.spans.partition_point(|span| text_from(span) < name);
+        let is_found = text_from(self.spans.get(rank)?).starts_with(name);
+        if is_found { Some((rank, self.get(object, rank)?)) } else { None }
     }
 }
 

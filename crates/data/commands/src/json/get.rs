@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use json::{Format, Path, Type, Value};
+use json::{Document, Format, Path, Type, Value};
 use resp::is_keyword;
 use store::Kind;
 
@@ -91,6 +91,7 @@ fn at_paths(
     paths: &[&[u8]],
 ) -> Result<Vec<u8>, CommandError> {
     let is_legacy = paths.iter().all(|path| Path::has_legacy_syntax(path));
+    let mut document = Document::new(document);
     let mut seen = BTreeSet::new();
     let mut text = Vec::new();
     for given in paths.iter().filter(|path| seen.insert(**path)) {
@@ -100,7 +101,7 @@ fn at_paths(
         text.push(if text.is_empty() { b'{' } else { b',' });
         text.extend(name);
         text.push(b':');
-        let matches = call.select(document, &path)?;
+        let matches = document.select(&path, call)?;
         if !append(call, &matches, is_legacy, &mut text)? {
             return Err(no_match(""));
         }

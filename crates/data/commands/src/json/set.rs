@@ -1,9 +1,10 @@
 //! Pure. The JSON commands that write or remove values of any type. All writes keep the TTL.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use json::{Edit, Fragment, Path};
+use json::{Draft, Edit};
 use store::{Kind, RecordKey};
 
 use super::call::{Call, WRONG_KIND};
@@ -58,66 +59,81 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
             Err(NOT_AT_ROOT.into())
         };
     };
-    let edit = plan(call, &document.value, &path, &new, condition)?;
-    let reply = if edit.is_empty() { Reply::Null } else { Reply::Ok };
-    call.save(&document, edit).map(|()| reply)
-}
-
-/// Replaces the matches of a path, or else adds the member that it names.
-fn plan<'d>(
-    call: &mut Call<'_, '_>,
-    document: &'d [u8],
-    path: &Path,
-    new: &'d Fragment,
-    condition: Condition,
-) -> Result<Edit<'d>, CommandError> {
-    let mut edit = Edit::new(document);
+    let mut edit = Edit::new(&document.value);
     if condition != Condition::Absent {
-        call.select(document, path)?.into_iter().try_for_each(|old| edit.replace(old, new))?;
+        let matches = call.select(&document.value, &path)?;
+        matches.into_iter().try_for_each(|old| edit.replace(old, &new))?;
     }
     if edit.is_empty() && condition != Condition::Present {
-        edit.add(path, new, call)?;
+        edit.add(&path, &new, call)?;
     }
-    Ok(edit)
+    let reply = if edit.is_empty() { Reply::Null } else { Reply::Ok };
+    call.save(&document, edit).map(|()| reply)
 }
 
 /// Runs JSON.MSET. If a key repeats, each path applies to the result of those before it.
 pub(super) fn set_many(call: &mut Call<'_, '_>) -> CommandResult {
     let limit =
         MAX_BATCH_BYTES.min(call.ctx.work.max_memory_bytes() / 3).max(call.ctx.max_value_bytes);
-    let mut staged: BTreeMap<&RecordKey, (Bytes, Option<u64>)> = BTreeMap::new();
-    let mut n_bytes = 0;
+    let mut positions: BTreeMap<&RecordKey, Vec<usize>> = BTreeMap::new();
     for (position, key) in (1..).step_by(3).zip(call.ctx.keys) {
-        let path = call.path(position + 1)?;
-        let new = call.fragment(position + 2)?;
-        let earlier = staged.get(key).cloned();
-        let (text, expiry_ms) = if path.is_root() {
-            (new.into_text(), existing_expiry(call, key)?.flatten())
-        } else {
-            let (old, expiry_ms) = match earlier {
-                Some(earlier) => earlier,
-                None => call.read(key)?.map(|it| (it.value, it.expiry_ms)).ok_or(NOT_AT_ROOT)?,
-            };
-            let edit = plan(call, &old, &path, &new, Condition::None)?;
-            if edit.is_empty() {
-                continue;
+        positions.entry(key).or_default().push(position);
+    }
+    let (mut staged, mut n_bytes) = (Vec::new(), 0);
+    // Each key is finished before the next, but the reply is the error of the earliest argument.
+    let (mut end, mut failure) = (usize::MAX, None);
+    for key in call.ctx.keys {
+        let Some(mut positions) = positions.remove(key) else { continue };
+        positions.retain(|position| *position < end);
+        let mut position = end;
+        match set_paths(call, key, positions.into_iter().inspect(|it| position = *it)) {
+            Ok(Some((text, expiry_ms))) => {
+                n_bytes += text.len();
+                staged.push((key, text, expiry_ms));
             }
-            (edit.apply(call)?, expiry_ms)
-        };
-        n_bytes += text.len();
-        n_bytes -= staged.insert(key, (text.into(), expiry_ms)).map_or(0, |(old, _)| old.len());
+            Ok(None) => {}
+            Err(error) => (end, failure) = (position, Some(error)),
+        }
         if n_bytes > limit {
             return Err(CommandError::limit(format!(
                 "ERR the documents are over the limit of {limit} bytes; send several commands"
             )));
         }
     }
-    for key in call.ctx.keys {
-        if let Some((text, expiry_ms)) = staged.remove(key) {
-            call.put(key, text, expiry_ms);
-        }
-    }
+    failure.map_or(Ok(()), Err)?;
+    staged.into_iter().for_each(|(key, text, expiry_ms)| call.put(key, text, expiry_ms));
     Ok(Reply::Ok)
+}
+
+/// Applies the paths and values that follow a key at these positions. Returns the new document and
+/// its expiry, unless nothing was set.
+fn set_paths(
+    call: &mut Call<'_, '_>,
+    key: &RecordKey,
+    positions: impl Iterator<Item = usize>,
+) -> Result<Option<(Bytes, Option<u64>)>, CommandError> {
+    let stored = OnceCell::new();
+    let (mut state, mut is_set) = (None, false);
+    for position in positions {
+        let path = call.path(position + 1)?;
+        let new = call.fragment(position + 2)?;
+        if path.is_root() {
+            state = Some((Draft::new(new.into_text()), existing_expiry(call, key)?.flatten()));
+            is_set = true;
+            continue;
+        }
+        let (draft, _) = match &mut state {
+            Some(state) => state,
+            None => {
+                let entry = call.read(key)?.ok_or(NOT_AT_ROOT)?;
+                let text: &[u8] = stored.get_or_init(|| entry.value);
+                state.insert((Draft::new(text), entry.expiry_ms))
+            }
+        };
+        is_set |= draft.set(&path, &new, call)?;
+    }
+    let Some((draft, expiry_ms)) = state.filter(|_| is_set) else { return Ok(None) };
+    Ok(Some((draft.finish(call)?.into_owned().into(), expiry_ms)))
 }
 
 /// Runs JSON.MERGE. As in RedisJSON, a patch that creates a value is stored with its nulls.

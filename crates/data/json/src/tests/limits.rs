@@ -48,7 +48,7 @@ fn matches_and_work_are_limited() {
     assert_eq!(run("$..*", few_matches), Ok(()));
     assert_eq!(run("$..*..*", few_matches), Err(Error::TooManyMatches(99)));
     let little_work = Allowance { work_bytes: 1 << 20, ..unlimited() };
-    assert_eq!(run("$..[?$..[?$..[?$..[?$..x]]]]", little_work), Err(Error::Exhausted));
+    assert_eq!(run("$..[?@..[?@..[?@..[?@..x]]]]", little_work), Err(Error::Exhausted));
     let zeros = format!("[[{}0]]", "0,".repeat(1_000));
     let pairs = select(zeros.as_bytes(), &path("$[?@.*<@.*]").unwrap(), &mut { little_work });
     assert_eq!(pairs.err(), Some(Error::Exhausted));

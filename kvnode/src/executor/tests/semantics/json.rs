@@ -48,6 +48,10 @@ scripts! {
         JSON.GET d INDENT _ NEWLINE / SPACE ~ a -> "{/_\"b\":~{}/}"
         JSON.MSET d $.n 1 {d}2 $ {} {d}2 $.x true -> OK
         JSON.MSET d $.n 2 {d}3 $.x 1 -> ERR new objects must be created at the root
+        JSON.MSET d $.n 2 {d}3 $.x 1 d $.l[5] 1 -> ERR new objects must be created at the root
+        JSON.MSET d $.n 2 d $.l[5] 1 {d}3 $.x 1 -> ERR array index out of range
+        JSON.MSET {d}4 $ {} d $.p.q 1 {d}4 $.y [1] {d}4 $..y[0] 2 {d}4 $.z 3 -> OK
+        JSON.GET {d}4 -> "{\"y\":[2],\"z\":3}"
         JSON.GET d n l -> "{\"n\":1,\"l\":[1]}"
         JSON.RESP {d}2 -> [{, "x", true]
         JSON.DEBUG MEMORY d $.l -> [3]
