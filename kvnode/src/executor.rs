@@ -177,6 +177,7 @@ impl Executor {
                 quotas: Quotas::default(),
                 broker,
                 trackers: Trackers::default(),
+                supervisor: Arc::clone(&metrics.supervisor),
                 has_written: false,
                 waiters: Waiters::default(),
                 written_points: None,

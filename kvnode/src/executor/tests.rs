@@ -25,6 +25,7 @@ mod scanned;
 mod script;
 mod semantics;
 mod spilling;
+mod stopping;
 mod tag_migration;
 mod traffic;
 mod transactions;

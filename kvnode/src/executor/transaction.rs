@@ -28,7 +28,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Message, Reply};
 use ring::{Point, RangeSet};
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX, RequestContext};
-use runner::{Call, DISK_FULL, Limits, TimeLimit, too_many_writes};
+use runner::{Call, DISK_FULL, Limits, Supervisor, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
 use shell::clock::since_boot;
 use shell::rng::SplitMix64;
@@ -82,6 +82,7 @@ pub(super) struct ShardData {
     pub(super) journal: Journal,
     pub(super) waiters: Waiters,
     pub(super) trackers: Trackers,
+    pub(super) supervisor: Arc<Supervisor>,
     /// Whether this process has written a record, other than for a handoff.
     pub(super) has_written: bool,
     /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
@@ -230,7 +231,22 @@ impl<'a> Transaction<'a> {
         let Call { command, spec, keys } = call;
         self.counts_hits = spec.kind == Kind::Read && !keys.first().is_some_and(is_marker);
         self.change = spec.change(command);
-        let result = call.run(self, resolve_key, limits);
+        let run = |transaction: &mut Self| call.run(transaction, resolve_key, limits);
+        let result = match call.searching_path() {
+            Some(path) => {
+                let supervisor = Arc::clone(&self.data.supervisor);
+                let max_time = limits.max_transaction_time;
+                supervisor.run_path(
+                    self.context,
+                    path,
+                    max_time,
+                    self,
+                    |it| &mut it.time_limit,
+                    run,
+                )
+            }
+            None => run(self),
+        };
         self.change = Change::Content;
         self.counts_hits = false;
         if matches!(spec.id, Id::RingkvInsert | Id::RingkvLoad | Id::Restore) {
@@ -311,7 +327,7 @@ impl<'a> Transaction<'a> {
         {
             return Err(too_many_writes(max_bytes));
         }
-        self.time_limit.check()
+        self.check_time()
     }
 
     /// Applies the staged writes, all in the open batch.
@@ -371,7 +387,7 @@ impl<'a> Transaction<'a> {
             return Ok(());
         }
         self.n_unchecked_bytes = 0;
-        self.time_limit.check()
+        self.check_time()
     }
 
     /// Writes a record under a new version.

@@ -345,8 +345,9 @@ impl Rehearsal {
         let index = self.runs.len();
         let request = &*self.requests[index];
         let start = self.staging.begin();
+        let supervisor = Arc::clone(scripts.supervisor());
         let mut view = View::new(
-            request,
+            (request, &supervisor),
             self.copies.clock.start_run(index),
             &mut self.copies,
             &mut self.staging,
@@ -361,8 +362,7 @@ impl Rehearsal {
         let context = *request.context();
         scripts.start_request();
         let started = since_boot();
-        let result =
-            scripts.supervisor().check_client(context.client).and_then(|()| view.execute(scripts));
+        let result = supervisor.check_client(context.client).and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
         let View { misses, time, tracked, touched, is_premature, .. } = view;
         let time = result.is_ok().then_some(time);
@@ -383,11 +383,7 @@ impl Rehearsal {
             }
             Err(error @ CommandError::TooLarge(_)) => self.overflow(error),
             Err(error) => {
-                scripts.supervisor().record_abort(
-                    context,
-                    request.body().commands(),
-                    &error.to_string(),
-                );
+                supervisor.record_abort(context, request.body().commands(), &error.to_string());
                 Some(Verdict::Reply(abort_reply(request, error)))
             }
         };

@@ -88,7 +88,7 @@ impl Scripts {
         (self.used, self.trial_limit) = (Duration::ZERO, Some(limit));
     }
 
-    pub(crate) fn supervisor(&self) -> &Supervisor {
+    pub(crate) const fn supervisor(&self) -> &Arc<Supervisor> {
         &self.supervisor
     }
 

@@ -3,6 +3,7 @@
 
 mod aborts;
 mod blockage;
+mod paths;
 mod penalties;
 
 use std::collections::BTreeMap;
@@ -39,13 +40,15 @@ const MAX_NAME_BYTES: usize = 128;
 const CANCELLED: &str =
     "ERR the client was killed, or its user removed; the command was not applied";
 
-/// What a script call runs.
+/// What a script call runs. A JSON path that searches its document counts as a script.
 #[derive(Debug)]
 pub(crate) enum Source {
     /// The script with this text.
     Script(Bytes),
     /// The function with this name.
     Function(Bytes),
+    /// The JSON path with this text, which may contain data and is therefore not reported.
+    Path(Bytes),
 }
 
 impl Source {
@@ -61,9 +64,14 @@ impl Source {
         }
     }
 
+    const fn noun(&self) -> &'static str {
+        if matches!(self, Self::Path(_)) { "path" } else { "script" }
+    }
+
     fn describe(&self) -> String {
         match self {
             Self::Script(text) => format!("the script {}", script_sha(text)),
+            Self::Path(text) => format!("the JSON path {}", script_sha(text)),
             Self::Function(name) => {
                 format!(
                     "the function {}",
@@ -106,7 +114,7 @@ impl State {
 }
 
 impl Supervisor {
-    /// Fails if the requests of this client must not start.
+    /// Fails if the requests of this client must not start or go on.
     #[inline]
     pub fn check_client(&self, client: u64) -> Result<(), CommandError> {
         let is_cancelled = self.has_cancelled_clients.load(Relaxed)
@@ -145,14 +153,15 @@ impl Supervisor {
     ) -> Result<RunningScript<'_>, CommandError> {
         self.check_client(context.client)?;
         progress.reset();
+        let noun = source.noun();
         let mut state = self.state.lock();
         let short_limit = match state.penalties.judge(context, || source.describe(), since_boot) {
             Verdict::Usual => None,
             Verdict::ShortLimit => Some(SHORT_LIMIT),
-            Verdict::Refused => return Err(penalty_error("was not started")),
+            Verdict::Refused => return Err(penalty_error(noun, "was not started")),
         };
         state.scripts.push((context, source, Arc::clone(progress)));
-        Ok(RunningScript { supervisor: self, progress: Arc::clone(progress), short_limit })
+        Ok(RunningScript { supervisor: self, progress: Arc::clone(progress), noun, short_limit })
     }
 
     /// Counts a request whose client gets `error` because it was aborted, if it has a script. A run
@@ -221,6 +230,7 @@ impl Supervisor {
 pub(crate) struct RunningScript<'a> {
     supervisor: &'a Supervisor,
     progress: Arc<Progress>,
+    noun: &'static str,
     /// The CPU time to which it is limited, if it has a penalty.
     pub(crate) short_limit: Option<Duration>,
 }
@@ -248,7 +258,7 @@ impl RunningScript<'_> {
             penalties.record(*context, source.describe(), may_retry, since_boot());
         }
         let is_cut_short = limit < max_time && used >= limit && !is_killed;
-        if is_cut_short { penalty_error("was aborted") } else { error }
+        if is_cut_short { penalty_error(self.noun, "was aborted") } else { error }
     }
 
     fn is(&self, progress: &Arc<Progress>) -> bool {
@@ -267,10 +277,10 @@ impl Drop for RunningScript<'_> {
     }
 }
 
-fn penalty_error(outcome: &str) -> CommandError {
+fn penalty_error(noun: &str, outcome: &str) -> CommandError {
     CommandError::limit(format!(
-        "ERR the script ran for too long, and {outcome}: this user's scripts keep reaching the \
-         time limit, so they are limited to {} ms for now; nothing was applied; fix the script, or \
+        "ERR the {noun} ran for too long, and {outcome}: this user's {noun}s keep reaching the \
+         time limit, so they are limited to {} ms for now; nothing was applied; fix the {noun}, or \
          stop calling it for a minute",
         SHORT_LIMIT.as_millis()
     ))

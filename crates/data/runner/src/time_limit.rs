@@ -2,9 +2,11 @@
 //!
 //! The limit is on CPU time, since a paused process or a busy machine is not the client's fault.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use commands::CommandError;
+use scripting::Progress;
 use shell::clock::thread_time;
 use tokio::time::Instant;
 
@@ -19,11 +21,38 @@ const MAX_EXTENDED_TIME: Duration = Duration::from_secs(240);
 /// would be aborted on every retry, at a size that depends on the machine's speed.
 const DELETIONS_PER_LIMIT: u32 = 25_000;
 
+const PATH_KILLED: &str = "ERR the path was killed by user request; nothing was applied";
+
 /// The CPU time that a request may use on the current thread.
 pub struct TimeLimit {
     configured: Duration,
     max_time: Duration,
     state: State,
+    /// Set while a command evaluates a JSON path that searches its document.
+    pub(crate) path: Option<PathLimit>,
+}
+
+/// The CPU time that a JSON path may use, within that of its request.
+pub(crate) struct PathLimit {
+    max_time: Duration,
+    progress: Arc<Progress>,
+    /// The thread's CPU time at the first reading.
+    since: Option<Duration>,
+}
+
+impl PathLimit {
+    pub(crate) const fn new(max_time: Duration, progress: Arc<Progress>) -> Self {
+        Self { max_time, progress, since: None }
+    }
+
+    fn check(&mut self, now: Duration) -> Result<(), CommandError> {
+        let used = now.saturating_sub(*self.since.get_or_insert(now));
+        self.progress.record(used);
+        if self.progress.is_killed() {
+            return Err(CommandError::limit(PATH_KILLED));
+        }
+        if used < self.max_time { Ok(()) } else { Err(too_long(self.max_time)) }
+    }
 }
 
 enum State {
@@ -40,7 +69,7 @@ impl TimeLimit {
     /// Creates a limit that runs from [`Self::start`]. Without that call it is the longer limit of
     /// a single command, which runs from the first [`Self::check`].
     pub const fn new(max_time: Duration) -> Self {
-        Self { configured: max_time, max_time, state: State::NotStarted }
+        Self { configured: max_time, max_time, state: State::NotStarted, path: None }
     }
 
     /// Starts the limit of a script or transaction.
@@ -66,6 +95,14 @@ impl TimeLimit {
 
     /// Fails once the time is used up.
     pub fn check(&mut self) -> Result<(), CommandError> {
+        self.check_with(|| Ok(()))
+    }
+
+    /// Like [`Self::check`], and calls `check_client` every few milliseconds.
+    pub fn check_with(
+        &mut self,
+        check_client: impl FnOnce() -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let since = match self.state {
             State::NotStarted => {
                 self.max_time = self.ceiling();
@@ -84,16 +121,22 @@ impl TimeLimit {
         let since = since.unwrap_or(now);
         let used = now.saturating_sub(since);
         shell::busy::report(used);
-        if used < self.max_time {
-            self.state = State::Counting { since, read_at: Instant::now() };
-            return Ok(());
+        check_client()?;
+        self.path.as_mut().map_or(Ok(()), |path| path.check(now))?;
+        if used >= self.max_time {
+            return Err(too_long(self.max_time));
         }
-        let limit = self.max_time.as_millis();
-        Err(CommandError::limit(format!(
-            "ERR the command ran for too long (over {limit} ms of CPU time); split it, or raise \
-             --max-script-ms (node.maxScriptMilliseconds)"
-        )))
+        self.state = State::Counting { since, read_at: Instant::now() };
+        Ok(())
     }
+}
+
+fn too_long(max_time: Duration) -> CommandError {
+    CommandError::limit(format!(
+        "ERR the command ran for too long (over {} ms of CPU time); split it, or raise \
+         --max-script-ms (node.maxScriptMilliseconds)",
+        max_time.as_millis()
+    ))
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ impl Progress {
         self.is_killed.load(Relaxed)
     }
 
-    pub(crate) fn record(&self, used: Duration) {
+    /// Sets what [`Self::used`] returns.
+    pub fn record(&self, used: Duration) {
         self.used_micros.store(u64::try_from(used.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 }

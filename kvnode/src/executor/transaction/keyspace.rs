@@ -54,7 +54,7 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn check_time(&mut self) -> Result<(), CommandError> {
-        self.time_limit.check()
+        self.time_limit.check_with(|| self.data.supervisor.check_client(self.context.client))
     }
 
     fn new_generation(&mut self) -> u64 {

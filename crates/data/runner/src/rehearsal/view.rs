@@ -34,6 +34,7 @@ use crate::libraries::LibrarySource;
 use crate::limits::{Limits, too_many_writes};
 use crate::request::{Body, Request};
 use crate::script::Scripts;
+use crate::supervisor::Supervisor;
 use crate::time_limit::TimeLimit;
 use waiting::Waiting;
 
@@ -50,6 +51,7 @@ const NO_VERSION: &str = "ERR a write across shards gets its version only when i
 
 pub(super) struct View<'a> {
     request: &'a Request,
+    supervisor: &'a Supervisor,
     /// The hash function of the selected database.
     hash: KeyHash,
     copies: &'a mut Copies,
@@ -124,7 +126,7 @@ impl CommandState<'_> {
 
 impl<'a> View<'a> {
     pub(super) fn new(
-        request: &'a Request,
+        (request, supervisor): (&'a Request, &'a Supervisor),
         time: RunTime,
         copies: &'a mut Copies,
         staging: &'a mut Staging,
@@ -136,6 +138,7 @@ impl<'a> View<'a> {
         time_limit.start();
         Self {
             request,
+            supervisor,
             hash: request.hash(),
             copies,
             staging,
@@ -315,7 +318,7 @@ impl Backend for View<'_> {
     fn check_limits(&mut self) -> Result<(), CommandError> {
         self.check_writes()?;
         self.check_guesses()?;
-        self.time_limit.check()
+        self.check_time()
     }
 
     fn admit(&mut self, call: Call<'_>, _: Option<&RecordKey>) -> Result<(), CommandError> {
@@ -328,7 +331,7 @@ impl Backend for View<'_> {
     }
 
     fn run(&mut self, call: Call<'_>, limits: Limits) -> Result<Reply, CommandError> {
-        let Self { request, hash, .. } = *self;
+        let Self { request, supervisor, hash, .. } = *self;
         if self.needs_new_version(call) {
             return Err(CommandError::too_large(NO_VERSION));
         }
@@ -351,11 +354,19 @@ impl Backend for View<'_> {
         self.command = CommandState::new(call.spec.change(call.command), growth);
         let resolve_key = |name: &[u8]| Ok(RecordKey::of(hash, name));
         let before_writes = self.staging.mark_before_writes();
-        match (call.run(self, Some(&resolve_key), limits), self.command.damage.take()) {
+        let run = |view: &mut Self| call.run(view, Some(&resolve_key), limits);
+        let result = match call.searching_path() {
+            Some(path) => {
+                let (context, max_time) = (*request.context(), limits.max_transaction_time);
+                supervisor.run_path(context, path, max_time, self, |it| &mut it.time_limit, run)
+            }
+            None => run(self),
+        };
+        match (result, self.command.damage.take()) {
             (Err(_), _) if self.command.sight == Sight::Partial => {
                 // The reply for a missing key has the right type, so a script can go on with it.
                 self.command.sight = Sight::Nothing;
-                call.run(self, Some(&resolve_key), limits)
+                run(self)
             }
             _ if let Some(refusal) = self.command.refusal => Err(match before_writes {
                 // Like Redis' OOM error, a script can catch this only before its first write.

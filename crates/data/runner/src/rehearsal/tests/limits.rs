@@ -126,3 +126,21 @@ fn an_ordinary_script_of_the_largest_size_runs() {
     let request = script(&format!("local n = 0 {} return n", line.repeat(n_lines)));
     assert_eq!(Fixture::new().one(request), format!(":{n_lines}"));
 }
+
+#[test]
+fn a_json_path_that_overruns_earns_a_penalty() {
+    let mut data = Fixture::new();
+    assert_eq!(data.call(&format!("JSON.SET d $ [{}0]", "0,".repeat(50_000))), "+OK");
+    let limits = Limits { max_transaction_time: Duration::from_millis(500), ..LIMITS };
+    let [first, second] = [1, 2].map(|client| {
+        let context = RequestContext { user: 7, client, ..CONTEXT };
+        data.one(Request::new(
+            context,
+            HASH,
+            Body::Command(command("JSON.GET d $[?@<$.*]")),
+            limits,
+        ))
+    });
+    assert!(first.contains("the command ran for too long"), "{first}");
+    assert!(second.contains("this user's paths keep reaching"), "{second}");
+}

@@ -133,7 +133,7 @@ impl View<'_> {
     fn count_lookup(&mut self) -> Result<(), CommandError> {
         self.command.n_lookups += 1;
         let is_due = self.command.n_lookups.is_multiple_of(LOOKUPS_PER_TIME_CHECK);
-        if is_due { self.time_limit.check() } else { Ok(()) }
+        if is_due { self.check_time() } else { Ok(()) }
     }
 
     fn stage(&mut self, key: &RecordKey, write: Write) {
@@ -252,7 +252,7 @@ impl Keyspace for View<'_> {
     }
 
     fn check_time(&mut self) -> Result<(), CommandError> {
-        self.time_limit.check()
+        self.time_limit.check_with(|| self.supervisor.check_client(self.request.context().client))
     }
 
     fn new_generation(&mut self) -> u64 {
