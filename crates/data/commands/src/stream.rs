@@ -15,7 +15,7 @@ mod read;
 mod references;
 mod trim;
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::{ControlFlow, Range, RangeInclusive};
 
 use btree::Corrupt;
 use bytes::Bytes;
@@ -29,6 +29,11 @@ use layout::{Key, Metadata, Prefix, decode_fields, id_of};
 
 /// Maximum length of the name of a consumer group or a consumer. Every pending entry repeats both.
 pub(crate) const MAX_NAME_BYTES: usize = 1_024;
+
+/// A listing steps over this many keys of one group or consumer. Beyond that, a lookup is faster.
+const MAX_STEPPED_KEYS: u64 = 16;
+/// A listing counts its work after this many groups or consumers.
+const BATCH_CHILDREN: usize = 256;
 
 const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 /// The count that stands for no limit.
@@ -63,6 +68,15 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
 pub(crate) struct Stream {
     pub(crate) tree: Collection,
     pub(crate) metadata: Metadata,
+}
+
+/// A group or a consumer in a listing.
+#[derive(Debug)]
+pub(crate) struct Child {
+    pub(crate) name: Bytes,
+    pub(crate) stored: Bytes,
+    /// The number of keys that belong to it. Those of a consumer are its pending entries.
+    pub(crate) n_below: u64,
 }
 
 impl Stream {
@@ -105,21 +119,40 @@ impl Stream {
         Ok(ranks.end - ranks.start)
     }
 
-    /// Returns the names and the values of the groups, or of the consumers of a group.
+    /// Lists the groups, or the consumers of a group.
     pub(crate) fn children(
         &self,
         ctx: &mut Context<'_>,
         parent: &Prefix,
-    ) -> Result<Vec<(Bytes, Bytes)>, CommandError> {
+    ) -> Result<Vec<Child>, CommandError> {
         let (mut children, mut ranks) = (Vec::new(), self.ranks_under(ctx, parent)?);
         while !ranks.is_empty() {
-            let Some((Key::Group(name) | Key::Consumer(name), value)) =
-                self.item_at(ctx, ranks.start)?
-            else {
+            let mut batch: Vec<(Bytes, Bytes, u64)> = Vec::new();
+            self.tree.walk(ctx, ranks.clone(), Direction::Forward, |key, stored| {
+                let is_full = batch.len() == BATCH_CHILDREN;
+                match batch.last_mut().filter(|(last, ..)| key.starts_with(last)) {
+                    Some((.., MAX_STEPPED_KEYS)) => return ControlFlow::Break(()),
+                    Some((.., n_below)) => *n_below += 1,
+                    None if is_full => return ControlFlow::Break(()),
+                    None => batch.push((key, stored, 0)),
+                }
+                ControlFlow::Continue(())
+            })?;
+            if batch.is_empty() {
                 return Err(Corrupt.into());
-            };
-            ranks.start = self.rank(ctx, &parent.clone().named(&name).end())?;
-            children.push((name, value));
+            }
+            for (key, stored, mut n_below) in batch {
+                ctx.work.read(1, key.len() + stored.len())?;
+                let (Key::Group(name) | Key::Consumer(name)) = Key::decode(&key)? else {
+                    return Err(Corrupt.into());
+                };
+                if n_below == MAX_STEPPED_KEYS {
+                    let end = self.rank(ctx, &parent.clone().named(&name).end())?;
+                    n_below = end.saturating_sub(ranks.start + 1);
+                }
+                ranks.start += 1 + n_below;
+                children.push(Child { name, stored: Bytes::copy_from_slice(&stored), n_below });
+            }
         }
         Ok(children)
     }

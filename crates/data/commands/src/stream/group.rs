@@ -72,6 +72,16 @@ impl Group {
         self.prefix.consumers().named(name)
     }
 
+    /// Counts the consumers and the pending entries. Each of these has one key below a consumer.
+    pub(super) fn count(
+        &self,
+        ctx: &mut Context<'_>,
+        stream: &Stream,
+    ) -> Result<(u64, u64), CommandError> {
+        let n_pending = stream.count(ctx, &self.prefix.pending())?;
+        Ok((stream.count(ctx, &self.prefix.consumers())?.saturating_sub(n_pending), n_pending))
+    }
+
     pub(super) fn set_progress(
         &self,
         ctx: &mut Context<'_>,

@@ -1,6 +1,5 @@
 //! Pure. XINFO, which describes a stream, its groups and their consumers.
 
-use bytes::Bytes;
 use resp::commands::Id;
 
 use super::group::Group;
@@ -8,7 +7,7 @@ use super::lag::Extent;
 use super::layout::{Activity, Prefix};
 use super::trim::BLOCK_ENTRIES;
 use super::{
-    ALL_IDS, NO_SUCH_KEY, Stream, UNLIMITED, integer, subcommand, subcommand_syntax_error,
+    ALL_IDS, Child, NO_SUCH_KEY, Stream, UNLIMITED, integer, subcommand, subcommand_syntax_error,
 };
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, Reply};
@@ -32,15 +31,15 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::Bulk(name.into()), value)).collect())
 }
 
-/// Lists the groups, or the consumers of a group. `describe` receives a name and the stored value.
+/// Lists the groups, or the consumers of a group.
 fn list(
     ctx: &mut Context<'_>,
     stream: &Stream,
     parent: &Prefix,
-    mut describe: impl FnMut(&mut Context<'_>, Bytes, &[u8]) -> CommandResult,
+    mut describe: impl FnMut(&mut Context<'_>, Child) -> CommandResult,
 ) -> CommandResult {
     let children = stream.children(ctx, parent)?.into_iter();
-    let replies = children.map(|(name, stored)| describe(ctx, name, &stored));
+    let replies = children.map(|child| describe(ctx, child));
     replies.collect::<Result<_, _>>().map(Reply::Array)
 }
 
@@ -58,12 +57,13 @@ fn progress_fields(
 
 fn groups(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
     let extent = Extent::of(ctx, stream)?;
-    list(ctx, stream, &Prefix::groups(), |ctx, name, stored| {
-        let group = Group::decode(&name, stored)?;
+    list(ctx, stream, &Prefix::groups(), |ctx, Child { name, stored, .. }| {
+        let group = Group::decode(&name, &stored)?;
+        let (n_consumers, n_pending) = group.count(ctx, stream)?;
         let fields = [
             ("name", Reply::Bulk(name)),
-            ("consumers", Reply::count(stream.children(ctx, &group.prefix.consumers())?.len())),
-            ("pending", integer(stream.count(ctx, &group.prefix.pending())?)),
+            ("consumers", integer(n_consumers)),
+            ("pending", integer(n_pending)),
         ];
         Ok(map(fields.into_iter().chain(progress_fields(ctx, &extent, &group)?)))
     })
@@ -71,13 +71,12 @@ fn groups(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
 
 fn consumers(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
     let group = Group::of_subcommand(ctx, stream)?;
-    list(ctx, stream, &group.prefix.consumers(), |ctx, name, stored| {
-        let n_pending = stream.count(ctx, &group.consumer(&name).pending())?;
-        let Activity { seen_ms, active_ms } = Activity::decode(stored)?;
+    list(ctx, stream, &group.prefix.consumers(), |ctx, Child { name, stored, n_below }| {
+        let Activity { seen_ms, active_ms } = Activity::decode(&stored)?;
         let since = |time_ms| integer(ctx.keyspace.now_ms().saturating_sub(time_ms));
         Ok(map([
             ("name", Reply::Bulk(name)),
-            ("pending", integer(n_pending)),
+            ("pending", integer(n_below)),
             ("idle", since(seen_ms)),
             ("inactive", active_ms.map_or(NEVER, since)),
         ]))
@@ -113,8 +112,8 @@ fn stream(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
     ];
     if let Some(count) = full_count {
         let entries = stream.range(ctx, &ALL_IDS, count, Direction::Forward)?;
-        let groups = list(ctx, stream, &Prefix::groups(), |ctx, name, stored| {
-            let group = Group::decode(&name, stored)?;
+        let groups = list(ctx, stream, &Prefix::groups(), |ctx, Child { name, stored, .. }| {
+            let group = Group::decode(&name, &stored)?;
             let fields = [("name", Reply::Bulk(name))].into_iter();
             let fields = fields.chain(progress_fields(ctx, &extent, &group)?);
             Ok(map(fields.chain(group_details(ctx, stream, &group, count)?)))
@@ -149,16 +148,17 @@ fn group_details(
         }
         Ok(Reply::Array(rows))
     };
-    let consumers = list(ctx, stream, &group.prefix.consumers(), |ctx, name, stored| {
-        let Activity { seen_ms, active_ms } = Activity::decode(stored)?;
-        Ok(map([
-            ("name", Reply::Bulk(name.clone())),
-            ("seen-time", integer(seen_ms)),
-            ("active-time", active_ms.map_or(NEVER, integer)),
-            ("pel-count", integer(stream.count(ctx, &group.consumer(&name).pending())?)),
-            ("pending", pending(ctx, Some(&name))?),
-        ]))
-    })?;
+    let consumers =
+        list(ctx, stream, &group.prefix.consumers(), |ctx, Child { name, stored, n_below }| {
+            let Activity { seen_ms, active_ms } = Activity::decode(&stored)?;
+            Ok(map([
+                ("name", Reply::Bulk(name.clone())),
+                ("seen-time", integer(seen_ms)),
+                ("active-time", active_ms.map_or(NEVER, integer)),
+                ("pel-count", integer(n_below)),
+                ("pending", pending(ctx, Some(&name))?),
+            ]))
+        })?;
     Ok([
         ("pel-count", integer(stream.count(ctx, &group.prefix.pending())?)),
         ("pending", pending(ctx, None)?),

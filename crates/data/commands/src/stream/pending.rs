@@ -1,5 +1,6 @@
 //! Pure. XACK and XPENDING: the entries that a group has received but not yet acknowledged.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::group::Group;
@@ -49,20 +50,26 @@ pub(super) fn pending(ctx: &mut Context<'_>) -> CommandResult {
 fn summary(ctx: &mut Context<'_>) -> CommandResult {
     let (stream, group) = Group::open(ctx)?;
     let pending = group.prefix.pending();
-    let n_pending = stream.count(ctx, &pending)?;
+    let (n_consumers, n_pending) = group.count(ctx, &stream)?;
     let mut reply = vec![integer(n_pending)];
     for direction in [Direction::Forward, Direction::Backward] {
         let outermost = stream.read(ctx, &pending, &ALL_IDS, 1, direction)?.pop();
         reply.push(outermost.map_or(Reply::Null, |(id, _)| id.reply()));
     }
-    let mut owners = Vec::new();
-    for (name, _) in stream.children(ctx, &group.prefix.consumers())? {
-        let n_owned = stream.count(ctx, &group.consumer(&name).pending())?;
-        if n_owned > 0 {
-            owners.push(Reply::Array(vec![Reply::Bulk(name), Reply::text(n_owned.to_string())]));
+    // Either list tells who has how many entries, so the shorter one is read.
+    let mut owners = BTreeMap::new();
+    if n_pending < n_consumers {
+        for (_, delivery) in group.deliveries(ctx, &stream, None, &ALL_IDS, n_pending)? {
+            *owners.entry(delivery.consumer).or_insert(0) += 1;
         }
+    } else {
+        let consumers = stream.children(ctx, &group.prefix.consumers())?.into_iter();
+        owners = consumers.filter(|it| it.n_below > 0).map(|it| (it.name, it.n_below)).collect();
     }
-    reply.push(if n_pending == 0 { Reply::NullArray } else { Reply::Array(owners) });
+    let rows = owners.into_iter().map(|(name, n_owned)| {
+        Reply::Array(vec![Reply::Bulk(name), Reply::text(n_owned.to_string())])
+    });
+    reply.push(if n_pending == 0 { Reply::NullArray } else { Reply::Array(rows.collect()) });
     Ok(Reply::Array(reply))
 }
 

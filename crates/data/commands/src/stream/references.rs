@@ -6,10 +6,10 @@ use std::ops::{ControlFlow, Range};
 
 use resp::is_keyword;
 
-use super::Stream;
 use super::group::Group;
 use super::id::StreamId;
 use super::layout::{Prefix, id_of};
+use super::{Child, Stream};
 use crate::collection::Direction;
 use crate::{CommandError, Context};
 
@@ -46,7 +46,7 @@ impl Groups {
     ) -> Result<Self, CommandError> {
         let mut groups = Vec::new();
         if policy != Policy::Keep {
-            for (name, stored) in stream.children(ctx, &Prefix::groups())? {
+            for Child { name, stored, .. } in stream.children(ctx, &Prefix::groups())? {
                 groups.push(Group::decode(&name, &stored)?);
             }
         }

@@ -257,3 +257,53 @@ fn a_wrong_counter_does_not_affect_the_lag_and_the_next_delivery_corrects_it() {
         check_progress(&mut fixture, n_read, lag);
     }
 }
+
+/// A stream whose group `g` has a consumer for each of these numbers of pending entries.
+fn with_consumers(n_owned: &[usize]) -> Fixture {
+    let mut fixture = stream_of(n_owned.iter().sum());
+    assert_eq!(fixture.call("XGROUP CREATE s g 0"), "OK");
+    // The order of delivery is not that of the names.
+    for (number, count) in n_owned.iter().enumerate().rev() {
+        fixture.call(&match count {
+            0 => format!("XGROUP CREATECONSUMER s g c{number:04}"),
+            _ => format!("XREADGROUP GROUP g c{number:04} COUNT {count} STREAMS s >"),
+        });
+    }
+    fixture
+}
+
+#[test]
+fn a_summary_of_a_group_reads_few_pages_however_many_consumers_are_idle() {
+    for n_consumers in [200, 2_000] {
+        let mut fixture = with_consumers(&[vec![2, 1], vec![0; n_consumers - 2]].concat());
+        for (line, expected) in [
+            ("XINFO GROUPS s", format!(r#""consumers", {n_consumers}, "pending", 3,"#)),
+            ("XPENDING s g", r#"[["c0000", "2"], ["c0001", "1"]]"#.to_owned()),
+        ] {
+            let reply = fixture.call_cold(line);
+            assert!(reply.contains(&expected), "{reply}");
+            let n_records = fixture.engine.faults().cached_keys.as_ref().unwrap().len();
+            assert!(n_records <= 6, "{line}: {n_records} records with {n_consumers} consumers");
+        }
+    }
+}
+
+#[test]
+fn consumers_are_counted_and_listed_whatever_they_own() {
+    // Around the numbers at which a listing looks up the next consumer, or starts a new batch.
+    let mixed = [0, 1, 15, 16, 17, 0, 300, 16];
+    let after = |count| [&vec![0; count][..], &mixed].concat();
+    for n_owned in [after(0), after(252), after(255), after(400), vec![1; 257]] {
+        let mut fixture = with_consumers(&n_owned);
+        let counts = format!(r#"{}, "pending", {},"#, n_owned.len(), n_owned.iter().sum::<usize>());
+        assert!(fixture.call("XINFO GROUPS s").contains(&format!(r#""consumers", {counts}"#)));
+        let owners = n_owned.iter().enumerate().filter(|(_, count)| **count > 0);
+        let owners = Vec::from_iter(owners.map(|(n, count)| format!(r#"["c{n:04}", "{count}"]"#)));
+        assert!(fixture.call("XPENDING s g").ends_with(&format!(", [{}]]", owners.join(", "))));
+        let listed = fixture.call("XINFO CONSUMERS s g");
+        assert_eq!(listed.matches("\"name\"").count(), n_owned.len());
+        for (number, count) in n_owned.iter().enumerate() {
+            assert!(listed.contains(&format!(r#""c{number:04}", "pending", {count},"#)));
+        }
+    }
+}
