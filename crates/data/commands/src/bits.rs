@@ -1,7 +1,7 @@
 //! Pure. SETBIT, GETBIT, BITCOUNT, BITPOS and BITOP. Bits are numbered from the most significant
 //! bit of the first byte.
 
-use std::ops::Range;
+use std::ops::{BitAnd as _, BitOr as _, BitXor as _, Range};
 
 use resp::is_keyword;
 
@@ -10,6 +10,7 @@ use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, par
 /// Limits the bytes that one BITOP processes, to keep it within tens of milliseconds.
 const MAX_OPERATION_BYTES: usize = 64 << 20;
 const MAX_BITS: usize = 1 << 32;
+const WORD_BITS: usize = u64::BITS as usize;
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
 /// Parses an offset in multiples of `unit` bits. It must lie within Redis' maximum string size.
@@ -82,21 +83,35 @@ fn is_in_bits(arg: Option<&[u8]>) -> Result<bool, CommandError> {
     }
 }
 
+/// Splits a range of bits into the whole words that it covers, and the bits before and after them.
+fn split_words(bytes: &[u8], bits: Range<usize>) -> (Range<usize>, &[[u8; 8]], Range<usize>) {
+    let start = bits.start.next_multiple_of(8).min(bits.end);
+    let (words, _) = bytes.get(start.div_ceil(8)..bits.end / 8).unwrap_or_default().as_chunks();
+    (bits.start..start, words, start + words.len() * WORD_BITS..bits.end)
+}
+
 fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
-    let is_whole = bits.start.is_multiple_of(8) && bits.end.is_multiple_of(8);
-    let bytes_between = bytes.get(bits.start / 8..bits.end / 8).filter(|_| is_whole);
-    match bytes_between {
-        Some(bytes) => bytes.iter().map(|byte| byte.count_ones() as usize).sum(),
-        None => {
-            let edge = |bit: &usize| bit.is_multiple_of(8);
-            let inner = bits.clone().find(edge).unwrap_or(bits.end)..bits.end / 8 * 8;
-            if inner.start >= inner.end {
-                return bits.filter(|bit| bit_at(bytes, *bit)).count();
-            }
-            let edges = (bits.start..inner.start).chain(inner.end..bits.end);
-            edges.filter(|bit| bit_at(bytes, *bit)).count() + count_ones(bytes, inner)
-        }
-    }
+    let (before, words, after) = split_words(bytes, bits);
+    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize);
+    before.chain(after).filter(|bit| bit_at(bytes, *bit)).count() + in_words.sum::<usize>()
+}
+
+/// Finds the first bit in a range that has the `wanted` value.
+fn find_bit(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+    let (before, words, after) = split_words(bytes, bits);
+    let skipped = [if wanted { 0 } else { u8::MAX }; 8];
+    let n_skipped = words.iter().take_while(|word| **word == skipped).count();
+    let rest = before.end + n_skipped * WORD_BITS..after.end;
+    before.chain(rest).find(|bit| bit_at(bytes, *bit) == wanted)
+}
+
+/// Combines `result` with `other`. The shorter of the two is padded with zeros.
+fn combine(result: &mut Vec<u8>, other: &[u8], operation: impl Fn(u8, u8) -> u8) {
+    result.resize(other.len().max(result.len()), 0);
+    let (shared, rest) = result.split_at_mut(other.len());
+    // The compiler turns these loops into vector instructions.
+    shared.iter_mut().zip(other).for_each(|(byte, other)| *byte = operation(*byte, *other));
+    rest.iter_mut().for_each(|byte| *byte = operation(*byte, 0));
 }
 
 pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
@@ -132,17 +147,8 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
     };
     let bits = bits_between(value.len(), start, end, in_bits);
     let Range { start, end } = bits;
-    // Skip whole bytes that cannot contain the requested bit.
-    let skippable = if wanted { 0 } else { u8::MAX };
-    let mut index = start;
-    while index < end {
-        if index.is_multiple_of(8) && value.get(index / 8) == Some(&skippable) {
-            index += 8;
-        } else if bit_at(&value, index) == wanted {
-            return Ok(Reply::count(index));
-        } else {
-            index += 1;
-        }
+    if let Some(index) = find_bit(&value, bits, wanted) {
+        return Ok(Reply::count(index));
     }
     // Without an explicit end, the value is treated as padded with zeros.
     let is_zero_padded = !wanted && n_args <= 4 && start < end;
@@ -150,14 +156,14 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
-    let operation: fn(u8, u8) -> u8 = match ctx.arg(1).to_ascii_uppercase().as_slice() {
-        b"AND" => |one, other| one & other,
-        b"OR" => |one, other| one | other,
-        b"XOR" => |one, other| one ^ other,
+    let apply: fn(&mut Vec<u8>, &[u8]) = match ctx.arg(1).to_ascii_uppercase().as_slice() {
+        b"AND" => |result, other| combine(result, other, u8::bitand),
+        b"OR" => |result, other| combine(result, other, u8::bitor),
+        b"XOR" => |result, other| combine(result, other, u8::bitxor),
         b"NOT" if ctx.keys.len() > 2 => {
             return Err("ERR BITOP NOT must be called with a single source key.".into());
         }
-        b"NOT" => |one, _| one,
+        b"NOT" => |_, _| {},
         _ => return Err(SYNTAX_ERROR.into()),
     };
     let Some((target, sources)) = ctx.keys.split_first() else { return Err(SYNTAX_ERROR.into()) };
@@ -174,11 +180,9 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
         }
         if number == 0 {
             result = value.to_vec();
-            continue;
+        } else {
+            apply(&mut result, &value);
         }
-        result.resize(value.len().max(result.len()), 0);
-        let others = value.iter().copied().chain(std::iter::repeat(0));
-        result.iter_mut().zip(others).for_each(|(byte, other)| *byte = operation(*byte, other));
     }
     if ctx.command.arg_is(1, "NOT") {
         result.iter_mut().for_each(|byte| *byte = !*byte);
@@ -190,4 +194,32 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
         ctx.keyspace.remove(target);
     }
     Ok(Reply::count(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_give_the_results_of_single_bits_in_every_range() {
+        let runs = [&[0; 9][..], &[0x10], &[u8::MAX; 9], &[0xfb, 0x5a, 0]].concat();
+        let n_bits = runs.len() * 8;
+        for bits in (0..=n_bits).flat_map(|start| (start..=n_bits).map(move |end| start..end)) {
+            let with = |wanted| bits.clone().filter(|bit| bit_at(&runs, *bit) == wanted).collect();
+            let [zeros, ones]: [Vec<usize>; 2] = [false, true].map(with);
+            assert_eq!(count_ones(&runs, bits.clone()), ones.len(), "{bits:?}");
+            assert_eq!(find_bit(&runs, bits.clone(), true), ones.first().copied(), "{bits:?}");
+            assert_eq!(find_bit(&runs, bits.clone(), false), zeros.first().copied(), "{bits:?}");
+        }
+    }
+
+    #[test]
+    fn the_shorter_operand_is_padded_with_zeros() {
+        for (one, other) in [(&[3, 5][..], &[6][..]), (&[6], &[3, 5])] {
+            let (mut both, mut either) = (one.to_vec(), one.to_vec());
+            combine(&mut both, other, u8::bitand);
+            combine(&mut either, other, u8::bitor);
+            assert_eq!((both, either), (vec![2, 0], vec![7, 5]));
+        }
+    }
 }
