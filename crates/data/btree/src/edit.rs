@@ -4,6 +4,7 @@
 //! No update leaves an interior node with one child, so the height is logarithmic. A stored tree
 //! may still have such nodes. Each is merged with a sibling when an update passes through it.
 
+use std::iter::Peekable;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -15,6 +16,8 @@ use crate::{Builder, Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
 /// A node that shrinks below this size is merged with a sibling, if both fit into one page.
 const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
+/// An update adds entries to a leaf until they have this size. It is then split into full pages.
+const MAX_MERGED_BYTES: usize = 32 << 10;
 
 impl Tree {
     /// Sets the value of a key, and returns the previous one.
@@ -30,6 +33,40 @@ impl Tree {
             self.splice(pages, path, encoded(key, value), previous.is_none().into())?;
         }
         Ok(previous)
+    }
+
+    /// Takes the next keys and values that belong into one leaf, and sets them in a single update.
+    /// The keys must be strictly ascending.
+    pub fn insert_in_leaf<'e, P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        entries: &mut Peekable<impl Iterator<Item = (&'e [u8], &'e [u8])>>,
+    ) -> Result<(), P::Error> {
+        let Some((first, _)) = entries.peek() else { return Ok(()) };
+        let mut path = Vec::new();
+        self.seek_key(pages, first, |step| path.push(step))?;
+        let (Step { node, span }, parents) = path.split_last_mut().ok_or(Corrupt)?;
+        let mut next_leaf = None;
+        for parent in &*parents {
+            next_leaf = parent.node.entry_at(parent.span.end)?.map(|it| it.key).or(next_leaf);
+        }
+        let (mut merged, mut delta) = (Vec::new(), 0);
+        span.end = span.start;
+        while merged.len() < MAX_MERGED_BYTES
+            && let Some((key, value)) = entries.next_if(|it| next_leaf.is_none_or(|end| it.0 < end))
+        {
+            while let Some(old) = node.entry_at(span.end)?.filter(|old| old.key <= key) {
+                span.end = old.span.end;
+                if old.key == key {
+                    delta -= 1;
+                } else {
+                    merged.extend_from_slice(node.slice(old.span));
+                }
+            }
+            put_entry(&mut merged, key, value);
+            delta += 1;
+        }
+        self.splice(pages, path, merged, delta)
     }
 
     /// Removes a key, and returns its value.

@@ -71,6 +71,17 @@ impl Stored {
         n_bytes
     }
 
+    /// Returns the number of updates.
+    fn insert_sorted(&mut self, entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> usize {
+        let mut entries = entries.iter().map(|(key, value)| (&key[..], &value[..])).peekable();
+        let mut n_updates = 0;
+        while entries.peek().is_some() {
+            self.tree.insert_in_leaf(&mut self.pages, &mut entries).unwrap();
+            n_updates += 1;
+        }
+        n_updates
+    }
+
     fn read(&mut self, ranks: Range<u64>, direction: Direction) -> Result<Entries, Corrupt> {
         let mut entries = Vec::new();
         self.tree.visit(&mut self.pages, ranks, direction, |key, value| {
@@ -180,6 +191,34 @@ proptest! {
     }
 
     #[test]
+    fn sorted_entries_are_set_like_single_ones(
+        updates in updates(),
+        n_prefix_bytes in prop::sample::select(vec![0, 150, 1_500]),
+    ) {
+        let (mut stored, mut model) = (Stored::default(), BTreeMap::new());
+        for (kind, start, length, size) in updates.into_iter().take(30) {
+            let numbers = (start..).step_by(1 + size % 9).take(length);
+            let entry = |n: usize| (key_of(n % 600, n_prefix_bytes), vec![kind; size]);
+            let changes = BTreeMap::from_iter(numbers.map(entry));
+            if kind < 2 {
+                for key in changes.keys() {
+                    stored.tree.remove(&mut stored.pages, key).unwrap();
+                    model.remove(key);
+                }
+            } else {
+                stored.insert_sorted(&changes);
+                model.extend(changes);
+            }
+            stored.save();
+            stored.check(&Vec::from_iter(model.clone()), 0..0);
+            stored.check_height();
+        }
+        for (key, value) in model {
+            prop_assert_eq!(stored.tree.get(&mut stored.pages, &key), Ok(Some(value.into())));
+        }
+    }
+
+    #[test]
     fn spilled_pages_change_nothing_until_the_tree_is_saved(updates in updates()) {
         let original: Entries = (100..600).map(|n| (key_of(n, 200), vec![1; 400])).collect();
         let mut stored = Stored::of(original.clone());
@@ -246,6 +285,19 @@ fn the_cost_of_an_update_hardly_depends_on_the_size() {
         stored.pages.n_reads / 200
     };
     assert!(cost(10_000) <= 2 && cost(200_000) <= 3);
+}
+
+#[test]
+fn sorted_entries_take_at_most_one_update_for_each_page() {
+    for len in [2_000_u32, 20_000] {
+        let entry = |n: u32| (n.to_be_bytes().to_vec(), vec![0; 16]);
+        let mut stored = Stored::of((0..len).step_by(2).map(entry));
+        let n_pages = stored.pages.all.len();
+        assert!(stored.insert_sorted(&(1..len).step_by(2).map(entry).collect()) <= n_pages);
+        assert!(stored.insert_sorted(&(len..2 * len).map(entry).collect()) <= n_pages / 4);
+        stored.save();
+        stored.check(&(0..2 * len).map(entry).collect(), 0..0);
+    }
 }
 
 #[test]

@@ -261,6 +261,20 @@ impl Collection {
         self.update(ctx, |tree, pages| or_absent(tree.insert(pages, key, value)))
     }
 
+    /// Like [`Self::insert`] for strictly ascending keys, with one update for each leaf.
+    pub(crate) fn insert_sorted<'e>(
+        &mut self,
+        ctx: &mut Context<'_>,
+        entries: impl Iterator<Item = (&'e [u8], &'e [u8])>,
+    ) -> Result<(), CommandError> {
+        let mut entries = entries.peekable();
+        while entries.peek().is_some() {
+            ctx.work.look_up(1)?;
+            self.update(ctx, |tree, pages| tree.insert_in_leaf(pages, &mut entries))?;
+        }
+        Ok(())
+    }
+
     /// Removes a key, and returns its value.
     pub fn remove(
         &mut self,

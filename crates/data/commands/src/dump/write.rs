@@ -84,16 +84,14 @@ impl Draft {
     ) -> Result<(), CommandError> {
         self.stage(ctx, value)?;
         let changes = std::mem::take(&mut self.changes);
+        let entries = changes.iter().filter_map(|(key, it)| Some((&key[..], it.as_deref()?)));
         if self.collection.exists() || !self.collection.is_empty() {
-            for (key, value) in changes {
-                match value {
-                    Some(value) => self.collection.insert(ctx, &key, &value)?,
-                    None => self.collection.remove(ctx, &key)?,
-                };
+            for (key, _) in changes.iter().filter(|(_, value)| value.is_none()) {
+                self.collection.remove(ctx, key)?;
             }
+            self.collection.insert_sorted(ctx, entries)?;
         } else {
             let mut tree = Builder::default();
-            let entries = changes.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
             entries.for_each(|(key, value)| tree.push(key, value));
             let metadata = self.collection.metadata().clone();
             self.collection = Collection::new(key, self.collection.kind(), tree);
