@@ -139,6 +139,17 @@ fn parse_arguments<T: Parser>(words: impl Iterator<Item = OsString>) -> Result<T
     })
 }
 
+/// The name of a command that copies data into or out of a cluster.
+const fn transfer_name(command: &Command) -> Option<&'static str> {
+    match command {
+        Command::Backup(_) => Some("backup"),
+        Command::Export(_) => Some("export"),
+        Command::Import(_) => Some("import"),
+        Command::Restore(_) => Some("restore"),
+        _ => None,
+    }
+}
+
 fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
     let log = match &command {
         Command::Local(args) => args.log,
@@ -154,6 +165,10 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
         }
         Command::Restore(_) => allocator::release_promptly()?,
         _ => {}
+    }
+    if let Some(name) = transfer_name(&command) {
+        // The routers' audit log then tells which command has run, and one run from the next.
+        net::http::set_user_agent(&format!("ringkv {name} (process {})", std::process::id()));
     }
     // Certificates and measurements are meant for others, and hold no keys or values.
     if !matches!(command, Command::Certs(_) | Command::Bench(_)) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use resp::commands::printable;
 use resp::redis::{DEFAULT_USER, Session};
 use shard_api::Users;
 use tokio::sync::Notify;
@@ -35,7 +36,7 @@ pub(crate) const SUCCEEDED: &str = "ok";
 pub(crate) struct Caller {
     pub(crate) user: String,
     pub(crate) address: String,
-    /// The name that the client has given itself.
+    /// The name that the client has given itself, or its `User-Agent`.
     pub(crate) name: String,
     pub(crate) protocol: &'static str,
 }
@@ -70,13 +71,19 @@ pub(crate) struct Pending {
 }
 
 impl Caller {
-    pub(crate) fn of(session: &Session) -> Self {
+    /// A client whose user is not known yet.
+    pub(crate) fn new(protocol: &'static str, address: String, name: &[u8]) -> Self {
         Self {
-            user: session.user_name().to_owned(),
-            address: session.client_address().to_owned(),
-            name: resp::commands::printable(session.name(), MAX_CLIENT_NAME_BYTES),
-            protocol: "RESP",
+            user: String::new(),
+            address,
+            name: printable(name, MAX_CLIENT_NAME_BYTES),
+            protocol,
         }
+    }
+
+    pub(crate) fn of(session: &Session) -> Self {
+        let client = Self::new("RESP", session.client_address().to_owned(), session.name());
+        Self { user: session.user_name().to_owned(), ..client }
     }
 
     /// The address without its port.

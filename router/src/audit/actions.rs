@@ -4,7 +4,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, KeyPermission, Kind, Role};
 use resp::redis::{Glob, script_sha};
 use router_protocol::settings::Setting;
-use shard_api::KeyName;
+use shard_api::{KeyName, is_password_rule};
 
 /// An entry shows further arguments until it has this many bytes of them.
 const MAX_OBJECT_BYTES: usize = 4 << 10;
@@ -55,7 +55,9 @@ impl Action {
         };
         let library = command.args().last().and_then(library_name);
         let library = library.filter(|_| spec.id == Id::Function && command.arg_is(1, "LOAD"));
-        let object = join(command.args().skip(2).take(n_shown).chain(library));
+        // If the user's name has been forgotten, a password stands in its place.
+        let shown = command.args().skip(2).take(n_shown).filter(|word| !is_password_rule(word));
+        let object = join(shown.chain(library));
         Some(Self { name: operation.to_string(), object, database: Some(database) })
     }
 }
@@ -134,6 +136,7 @@ mod tests {
             ("FLUSHALL,ASYNC", "flushall: "),
             ("MONITOR", "monitor: "),
             ("ACL,SETUSER,shop,on,>secret", "acl|setuser: shop"),
+            ("ACL,SETUSER,>secret,on", "acl|setuser: "),
             ("ACL,DELUSER,a,b", "acl|deluser: a b"),
             ("ACL,DRYRUN,shop,SET,k,secret", "acl|dryrun: shop"),
             ("CONFIG,SET,requirepass,secret", "config|set: requirepass"),

@@ -24,7 +24,7 @@ pub(crate) enum Class {
     Important,
     /// It gets its own line if there is room.
     Ordinary,
-    /// It is summed with those of the same user, host, action and outcome.
+    /// It is summed with those of the same user, host, client name, action and outcome.
     Repeated,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Queue {
     entries: Vec<Entry>,
     /// The latest entry of each kind with the number of unwritten occurrences, and when the kind
     /// was last written.
-    sums: BTreeMap<[String; 4], (Entry, Instant)>,
+    sums: BTreeMap<[String; 5], (Entry, Instant)>,
 }
 
 impl Queue {
@@ -76,8 +76,8 @@ impl Queue {
     }
 }
 
-fn kind_of(Entry { caller, action, outcome, .. }: &Entry) -> [String; 4] {
-    [&caller.user, caller.host(), &action.name, outcome].map(str::to_owned)
+fn kind_of(Entry { caller, action, outcome, .. }: &Entry) -> [String; 5] {
+    [&caller.user, caller.host(), &caller.name, &action.name, outcome].map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ async fn reserve(command: &Command, stream: &Stream, thread: &Thread) -> Option<
     let id = id.filter(|id| matches!(id, Id::Auth | Id::Hello))?;
     let (name, password) = Session::credentials_in(id, command)?;
     let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
-    let caller = Caller { address, protocol: "RESP", ..Caller::default() };
+    let caller = Caller::new("RESP", address, b"");
     let attempt =
         Attempt { host: caller.host(), name: &name, password: &password, ignores_name: false };
     let admin = match thread.router.authenticate(attempt, &caller).await {

@@ -27,7 +27,8 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
     let router = &api.0.router;
     let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
     let address = peer.map(|address| address.to_string()).unwrap_or_default();
-    let mut caller = Caller { address, protocol: "HTTP", ..Caller::default() };
+    let program = request.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes);
+    let mut caller = Caller::new("HTTP", address, program.unwrap_or_default());
     let user = if !router.accounts.are_required() {
         User::default()
     } else if let Some((name, password)) = login(request.headers()) {

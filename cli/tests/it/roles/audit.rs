@@ -4,6 +4,7 @@ use resp::commands::Role;
 use testkit::until;
 
 use super::{CANARY, Client, Cluster, USERS, WireReplies as _, basic, request};
+use crate::{PROGRAM, isolated};
 
 /// Waits for a line that has all these parts.
 fn expect_entry(cluster: &Cluster, parts: &[&str]) {
@@ -47,6 +48,20 @@ fn administration_is_recorded_by_default_and_refusals_are_summed() {
     expect_entry(&cluster, &[r#"user="admin" protocol="HTTP" database=2 action="flushdb""#]);
     expect_entry(&cluster, &["user=\"admin\"", r#"action="POST /scale" outcome="400""#]);
     expect_entry(&cluster, &["user=\"write\"", r#"action="POST /scale" outcome="NOPERM""#]);
+
+    cluster.write("password", "pw-admin");
+    for file in ["one.rdb", "two.rdb"] {
+        let mut export = isolated(PROGRAM);
+        export.args(["export", file, "--user=admin", "--password-file=password", "--url"]);
+        let export = export.arg(cluster.local.url()).current_dir(cluster.dir.path());
+        let child = export.spawn().expect("the program starts");
+        let name = format!("client_name=\"ringkv export (process {})\"", child.id());
+        assert!(child.wait_with_output().expect("an exit").status.success());
+        expect_entry(
+            &cluster,
+            &["user=\"admin\"", &name, r#"action="POST /snapshots" outcome="ok""#],
+        );
+    }
 
     cluster.write("users", &USERS.replace("write write", "write admin"));
     expect_entry(&cluster, &[r#"action="user changed" object="write""#]);

@@ -6,7 +6,7 @@ mod security;
 mod server;
 mod url;
 
-pub use client::{HttpClient, HttpError, MAX_RESPONSE_BYTES};
+pub use client::{HttpClient, HttpError, MAX_RESPONSE_BYTES, set_user_agent};
 pub use security::{Security, TLS_REQUIRED_TITLE};
 pub use server::{
     CertificateName, Encrypted, PeerAddress, serve, serve_scrapers, serve_with_half_close,

@@ -46,7 +46,7 @@ pub use types::*;
 pub use usage::{ProcessMetrics, memory_usage, memory_with_children, process_usage};
 pub use users::{
     Account, AccountError, LineError, MAX_USERS_FILE_BYTES, NoPassword, Users, UsersError,
-    UsersRecord,
+    UsersRecord, is_password_rule,
 };
 pub use users_file::{UsersFile, UsersFileError};
 pub use view::{RangeClaim, ShardView};

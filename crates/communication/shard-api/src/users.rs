@@ -14,7 +14,7 @@ use ring::DatabaseSet;
 use shell::text::{self, BOM, TextError};
 
 use self::account::Digest;
-pub use self::account::{Account, AccountError, NoPassword};
+pub use self::account::{Account, AccountError, NoPassword, is_password_rule};
 pub use self::record::UsersRecord;
 use crate::secret::{MAX_SECRET_BYTES, Secret};
 
@@ -248,6 +248,7 @@ fn parse_acl_line(line: &str, no_password: NoPassword) -> Result<(&str, Account)
 /// Whether an ACL line can have this name.
 fn is_valid_name(name: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&name.len())
+        && !is_password_rule(name.as_bytes())
         && !name.contains(|it: char| it.is_whitespace() || it.is_control())
 }
 

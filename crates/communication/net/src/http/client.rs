@@ -1,13 +1,13 @@
 //! Shell. An HTTP client for internal requests, with timeouts and a limit on response size.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
 
@@ -18,6 +18,15 @@ use crate::{ClientTls, ConnectError, HANDSHAKE_TIMEOUT, Tls};
 /// The default limit on the size of a response body.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+static PROGRAM: OnceLock<HeaderValue> = OnceLock::new();
+
+/// Names this process in the `User-Agent` of all its requests. Only the first valid name counts.
+pub fn set_user_agent(name: &str) {
+    if let Ok(name) = HeaderValue::from_str(name) {
+        PROGRAM.get_or_init(|| name);
+    }
+}
 
 /// Why a request got no response. The request may still have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -140,6 +149,7 @@ impl HttpClient {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
+        request.headers_mut().extend(PROGRAM.get().map(|name| (USER_AGENT, name.clone())));
         let response = self.pool(url)?.request(request).await;
         Ok(response.map_err(|error| unreachable(&error))?.map(Body::new))
     }

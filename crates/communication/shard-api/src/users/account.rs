@@ -63,6 +63,11 @@ pub enum AccountError {
     NoPassword,
 }
 
+/// Whether a word is a rule that adds or removes a password, in clear text or as a hash.
+pub const fn is_password_rule(word: &[u8]) -> bool {
+    matches!(word, [b'>' | b'<' | b'#' | b'!', ..])
+}
+
 impl NoPassword {
     /// The choice of an owner who has or has not passed `--no-password`.
     pub const fn allowed_if(has_opted_out: bool) -> Self {

@@ -70,8 +70,8 @@ impl UsersRecord {
             match account {
                 None => drop(lines.remove(*name)),
                 Some(_) if !is_valid_name(name) => {
-                    return Err("ERR Usernames can't contain spaces or null characters, and are \
-                                limited to 128 bytes"
+                    return Err("ERR Usernames can't contain spaces or null characters, can't \
+                                start like a password, and are limited to 128 bytes"
                         .to_owned());
                 }
                 Some(account) => {
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_name_cannot_add_a_line_and_the_size_is_limited() {
         let record = UsersRecord::default();
-        for name in ["a\nuser b on nopass", "a b", "", &"n".repeat(129)] {
+        for name in ["a\nuser b on nopass", "a b", ">secret", "", &"n".repeat(129)] {
             assert!(record.encode_with(&[(name, account(""))], 0).is_err(), "{name}");
         }
         let large = account(&format!("~{}", "k".repeat(30_000)));
