@@ -288,7 +288,8 @@ mod tests {
         let options = <server::RouterOptions as clap::Args>::augment_args(Command::default());
         for option in options.get_arguments() {
             let (long, help) = (option.get_long().unwrap(), option.get_help().unwrap().to_string());
-            let (_, default) = help.trim_end_matches(']').split_once("[default: ").unwrap();
+            let default =
+                help.trim_end_matches(']').split_once("[default: ").map_or("x", |it| it.1);
             for line in ["local", "router --coordinator c"] {
                 let applied = apply(&format!("{long}={default}"), line).unwrap();
                 assert!(applied.contains(&format!("--{long}={default}")), "{applied}");
