@@ -96,16 +96,18 @@ impl Cluster {
         Self { nominees, config, _world: world, _dir: dir }
     }
 
-    /// For the forwarded route, the nominees' clients compete for a key meanwhile.
+    /// For the forwarded route, the nominees' clients compete for the shared key meanwhile. They
+    /// have no other key in common, because a nomination for that one would end the contention.
     fn during_contention<T>(&self, route: Route, body: impl FnOnce() -> T) -> T {
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             let _stop = StopOnDrop(&is_over);
             let routers = self.nominees.iter().flat_map(|router| [router; CONTENDERS_PER_ROUTER]);
-            for router in routers.filter(|_| route == Route::Forwarded) {
-                scope.spawn(|| {
+            for (number, router) in routers.filter(|_| route == Route::Forwarded).enumerate() {
+                let (shared, tag, is_over) = (key_in(part(0, 2)), key_in(part(1, 2)), &is_over);
+                scope.spawn(move || {
                     let mut client = log_in(router, "ops");
-                    let write = format!("MSET {} x {} x", key_in(part(0, 2)), key_in(part(1, 2)));
+                    let write = format!("MSET {shared} x {{{tag}}}contender{number} x");
                     while !is_over.load(Relaxed) {
                         client.call(&write);
                     }
@@ -177,7 +179,7 @@ impl<'a> Case<'a> {
         if self.route == Route::Forwarded {
             let before = self.n_forwards();
             // Only writers are nominated.
-            let probe = format!("EVAL_RO return 2 {} {}", self.shared, key_in(part(1, 2)));
+            let probe = format!("EVAL_RO return 2 {} {}", self.shared, self.own);
             until("the origin knows the nominee", || {
                 self.admin.call(&probe);
                 self.n_forwards() > before
