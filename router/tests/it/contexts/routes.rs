@@ -179,7 +179,7 @@ impl<'a> Case<'a> {
         if self.route == Route::Forwarded {
             let before = self.n_forwards();
             // Only writers are nominated.
-            let probe = format!("EVAL_RO return 2 {} {}", self.shared, self.own);
+            let probe = format!("EVAL_RO return 2 {} {}", self.shared, key_in(part(1, 2)));
             until("the origin knows the nominee", || {
                 self.admin.call(&probe);
                 self.n_forwards() > before
