@@ -15,6 +15,7 @@ use store::{Scope, Snapshot, StoreError};
 use transactions::units::Step;
 use transactions::{DatabaseLock, List, Listed, Response, Ticket, TransactionId};
 
+use super::counts::{Counter, KnownCounts};
 use super::listing::{kind_of, listed};
 use super::scanned::ScanJob;
 use super::steps::decode_unit;
@@ -31,10 +32,14 @@ const NEEDS_VERSION: &str = "TRYAGAIN the shard does not know the cluster's vers
 
 /// The snapshots of the attempts that are listing keys.
 #[derive(Default)]
-pub(in crate::executor) struct Snapshots(BTreeMap<TransactionId, Pinned>);
+pub(in crate::executor) struct Snapshots {
+    pinned: BTreeMap<TransactionId, Pinned>,
+    counts: KnownCounts,
+}
 
 struct Pinned {
     snapshot: Arc<Snapshot>,
+    counter: Arc<Counter>,
     at_ms: u64,
     connection: u64,
     used_at: Duration,
@@ -48,6 +53,7 @@ pub(crate) struct SnapshotJob {
     list: List,
     scan: ScanJob,
     snapshot: Arc<Snapshot>,
+    counter: Arc<Counter>,
 }
 
 /// What a [`SnapshotJob`] has found.
@@ -61,7 +67,7 @@ impl SnapshotJob {
     }
 
     fn try_run(&self) -> Result<Listed, NotRun> {
-        Ok(listed(self.scan.hash, self.scan.run_on(&self.snapshot)?))
+        Ok(listed(self.scan.hash, self.scan.run_on(&self.snapshot, &self.counter)?))
     }
 }
 
@@ -104,9 +110,11 @@ impl Executor {
         if self.locks.participant.take_database_lock(id, ticket).is_none() {
             return Ok(Response::Revoked);
         }
-        if self.snapshots.0.len() >= MAX_SNAPSHOTS {
+        if self.snapshots.pinned.len() >= MAX_SNAPSHOTS {
             return Ok(Response::NoSnapshot);
         }
+        let counter =
+            Counter::new(self.snapshots.counts.clone(), self.store().write_counts()).into();
         let snapshot = match self.store().snapshot() {
             Err(StoreError::TooManySnapshots) => return Ok(Response::NoSnapshot),
             snapshot => Arc::new(snapshot?),
@@ -114,8 +122,9 @@ impl Executor {
         // A clock that is ahead must not make keys expire early on this shard.
         let at_ms = at_ms.min(self.now_ms());
         let connection = session.client.id();
-        let pinned = Pinned { snapshot, at_ms, connection, used_at: since_boot(), done: None };
-        self.snapshots.0.insert(id, pinned);
+        let pinned =
+            Pinned { snapshot, counter, at_ms, connection, used_at: since_boot(), done: None };
+        self.snapshots.pinned.insert(id, pinned);
         Ok(Response::Done)
     }
 
@@ -126,7 +135,7 @@ impl Executor {
         id: TransactionId,
         list: List,
     ) -> Result<Response, NotRun> {
-        let pinned = self.snapshots.0.get_mut(&id).filter(|it| it.snapshot.check().is_ok());
+        let pinned = self.snapshots.pinned.get_mut(&id).filter(|it| it.snapshot.check().is_ok());
         let Some(pinned) = pinned else { return Ok(Response::Revoked) };
         pinned.used_at = since_boot();
         if let Some((_, listed)) = pinned.done.take().filter(|(known, _)| *known == list) {
@@ -147,7 +156,7 @@ impl Executor {
     }
 
     fn snapshot_job(&self, id: TransactionId, list: List) -> Option<SnapshotJob> {
-        let Pinned { snapshot, at_ms, .. } = self.snapshots.0.get(&id)?;
+        let Pinned { snapshot, counter, at_ms, .. } = self.snapshots.pinned.get(&id)?;
         let (database, ranges) = (list.filter.database, list.ranges.clone());
         let scan = ScanJob {
             request: ListRequest { ranges, max_examined: list.max_keys, max_found: usize::MAX },
@@ -156,12 +165,18 @@ impl Executor {
             slot: self.range_table.slot_of(Scope::Database(database)),
             now_ms: *at_ms,
         };
-        Some(SnapshotJob { id, list, scan, snapshot: Arc::clone(snapshot) })
+        Some(SnapshotJob {
+            id,
+            list,
+            scan,
+            snapshot: Arc::clone(snapshot),
+            counter: Arc::clone(counter),
+        })
     }
 
     /// Keeps the result of a job for its step, which should run next.
     pub(crate) fn add_listed(&mut self, SnapshotResult(id, list, listed): SnapshotResult) {
-        self.snapshots.0.entry(id).and_modify(|pinned| pinned.done = Some((list, listed)));
+        self.snapshots.pinned.entry(id).and_modify(|pinned| pinned.done = Some((list, listed)));
     }
 
     /// Drops the snapshot of an attempt that has ended.
@@ -185,7 +200,8 @@ impl Executor {
     }
 
     fn drop_snapshots(&mut self, is_dropped: impl Fn(TransactionId, &Pinned) -> bool) {
-        let dropped = Vec::from_iter(self.snapshots.0.extract_if(.., |id, it| is_dropped(*id, it)));
+        let dropped =
+            Vec::from_iter(self.snapshots.pinned.extract_if(.., |id, it| is_dropped(*id, it)));
         // The last user of a replaced table deletes its file.
         if !dropped.is_empty() && self.scans_elsewhere() {
             shell::blocking::start(move || drop(dropped));

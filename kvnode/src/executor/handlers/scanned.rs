@@ -6,6 +6,8 @@
 //! get the same itself: no record that the chunk has covered was written, flushed or has expired.
 
 use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
 
 use commands::{Chunk, ChunkKind};
 use resp::Command;
@@ -14,6 +16,7 @@ use ring::{KeyHash, Point, RingRange};
 use router_protocol::listing::{ListReply, ListRequest};
 use store::{Flushes, Kind, Record, RecordHeader, RecordKey, Scope, Snapshot, Store, StoreError};
 
+use super::counts::Counter;
 use super::listing::{parse_list, visit_ranges};
 use super::range::{ChunkResult, ChunkSource, Entries, MAX_CHUNK_RECORDS, examine};
 use crate::executor::{Executor, NotRun};
@@ -39,9 +42,9 @@ pub(crate) struct ScannedChunk {
     /// The part of the chunk's range that it has read, and the writes that preceded that.
     covered: RingRange,
     n_writes: u64,
-    flushes: Flushes,
+    flushes: Arc<Flushes>,
     /// The times, in Unix milliseconds, between which none of its keys expires.
-    valid_ms: std::ops::Range<u64>,
+    valid_ms: Range<u64>,
 }
 
 impl ScanJob {
@@ -61,11 +64,15 @@ impl ScanJob {
     }
 
     /// Runs the chunks on a snapshot, and waits for the disk.
-    pub(super) fn run_on(&self, snapshot: &Snapshot) -> Result<ListReply, NotRun> {
+    pub(super) fn run_on(
+        &self,
+        snapshot: &Snapshot,
+        counter: &Counter,
+    ) -> Result<ListReply, NotRun> {
         let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
         let mut source = Committed {
             source: Source::Snapshot(snapshot, database),
-            flushes: Flushes::clone(snapshot.flushes()?),
+            flushes: Arc::clone(snapshot.flushes()?),
             now_ms,
             valid_until_ms: Cell::new(u64::MAX),
         };
@@ -73,7 +80,10 @@ impl ScanJob {
             let Some(range) = chunk.range.intersection(&self.slot.unwrap_or(chunk.range)) else {
                 return Ok(ChunkResult::default());
             };
-            Ok(examine(&mut source, database, range, chunk, now_ms)?.0)
+            Ok(match chunk.kind {
+                ChunkKind::Count => counter.count(&mut source, database, range, chunk.limit)?,
+                _ => examine(&mut source, database, range, chunk, now_ms)?.0,
+            })
         });
         Ok(found?.0)
     }
@@ -86,7 +96,7 @@ impl ScanJob {
         let valid_until_ms = Cell::new(u64::MAX);
         let mut source = Committed {
             source: Source::Store(store),
-            flushes: store.flushes()?,
+            flushes: store.flushes()?.into(),
             now_ms,
             valid_until_ms,
         };
@@ -100,7 +110,7 @@ impl ScanJob {
             result,
             covered,
             n_writes: writes.iter().take(n_slices).sum(),
-            valid_ms: now_ms..source.valid_until_ms.get(),
+            valid_ms: source.take_valid_ms(),
             flushes: source.flushes,
         })
     }
@@ -123,15 +133,21 @@ impl Source<'_> {
 }
 
 /// The committed records, as a transaction would see them.
-struct Committed<'a> {
+pub(super) struct Committed<'a> {
     source: Source<'a>,
-    flushes: Flushes,
-    now_ms: u64,
+    pub(super) flushes: Arc<Flushes>,
+    pub(super) now_ms: u64,
     /// The earliest time at which a key that has been read will expire.
     valid_until_ms: Cell<u64>,
 }
 
 impl Committed<'_> {
+    /// The times, in Unix milliseconds, between which none of the keys expires that were read since
+    /// the previous call.
+    pub(super) const fn take_valid_ms(&self) -> Range<u64> {
+        self.now_ms..self.valid_until_ms.replace(u64::MAX)
+    }
+
     /// Hides a flushed key, and a hash whose last field has expired.
     fn visible(&self, key: &RecordKey, mut header: RecordHeader) -> RecordHeader {
         if header == RecordHeader::REMOVED {
@@ -141,6 +157,10 @@ impl Committed<'_> {
             return RecordHeader::FLUSHED;
         }
         let record = (header.kind == Kind::ExpiringHash).then(|| self.source.get(key).ok()?);
+        if matches!(record, Some(None)) {
+            // Another attempt to read it may tell when it expires.
+            self.valid_until_ms.set(self.now_ms);
+        }
         let last_field_ms = record.flatten().and_then(|it| Some(it.field_expiry(key)?.last_ms));
         header.is_tombstone |= last_field_ms.is_some_and(|last_ms| last_ms <= self.now_ms);
         for expiry_ms in [header.expiry_ms, last_field_ms].into_iter().flatten() {
@@ -213,7 +233,7 @@ impl Executor {
         let depends_on = writer.committed_view(scanned.covered)?;
         let is_current = writer.store().write_counts().within(scanned.covered).sum::<u64>()
             == scanned.n_writes
-            && *writer.flushes() == scanned.flushes
+            && *writer.flushes() == *scanned.flushes
             && scanned.valid_ms.contains(&now_ms);
         is_current.then_some(ChunkResult { depends_on, ..scanned.result })
     }

@@ -1,5 +1,7 @@
 //! Pure. Tests the locks on whole databases, and the flushes, snapshots and large parts under them.
 
+use std::collections::BTreeSet;
+
 use ::transactions::units::{Answer, Ballot, Decline, Flush, Part, Step};
 use ::transactions::{DatabaseLock, Filter, List};
 use ring::DatabaseSet;
@@ -47,6 +49,34 @@ impl Fixture {
         let list = List { filter, ranges: vec![RingRange::FULL], max_keys: usize::MAX };
         let Response::Listed(listed) = self.respond(id, &Step::List(list)) else { return None };
         Some(listed.keys)
+    }
+
+    /// Runs DBSIZE as a router does. Returns the keys, and the requests that it has taken. Each of
+    /// those examines about 2,000 records.
+    fn count_keys(&mut self, ranges: &[RingRange], at_ms: u64) -> (usize, usize) {
+        let ticket = self.grant(1, database_lock(0, false)).ticket;
+        self.sync();
+        self.send(1, &Step::Snapshot { ticket, at_ms });
+        let mut left = RangeSet::from_iter(ranges.iter().copied());
+        let (mut n_keys, mut n_requests) = (0, 0);
+        while !left.is_empty() {
+            let filter = Filter { database: 0, options: Vec::new(), only_counts: true };
+            let list = List { filter, ranges: left.iter().collect(), max_keys: usize::MAX };
+            let Response::Listed(listed) = self.respond(1, &Step::List(list)) else { panic!() };
+            (n_keys, n_requests) = (n_keys + listed.n_examined, n_requests + 1);
+            let rest = listed.next.and_then(|next| RingRange::new(next, Point::MAX));
+            left = left.intersection(&rest.into_iter().collect());
+        }
+        self.executor.forget_connection(self.router.client.id());
+        (n_keys, n_requests)
+    }
+
+    fn set_many(&mut self, prefix: &str, n_keys: usize) {
+        for first in (0..n_keys).step_by(500) {
+            let pairs = (first..n_keys.min(first + 500)).map(|it| format!(" {prefix}{it} 1"));
+            self.call(&format!("MSET{}", pairs.collect::<String>()));
+            self.sync();
+        }
     }
 }
 
@@ -169,4 +199,58 @@ fn a_large_part_runs_under_the_lock_on_its_database_at_the_common_time() {
     assert!(shard.meets_lock("GET other"));
     shard.send(0, &COMMIT);
     assert_eq!([shard.call("PTTL a"), shard.call("PTTL soon")], ["700", "-1"]);
+}
+
+#[test]
+fn a_count_scans_only_what_has_changed() {
+    for n_keys in [2_500, 25_000] {
+        let mut shard = shard();
+        let count = |shard: &mut Fixture| shard.count_keys(&[RingRange::FULL], START_MS);
+        shard.set_many("key", n_keys);
+        let (n_found, n_requests) = count(&mut shard);
+        assert!(n_found == n_keys && n_requests > n_keys / 2_400, "{n_found}, {n_requests}");
+        assert_eq!(count(&mut shard), (n_keys, 1));
+        shard.call("MSET new 1 key7 2");
+        assert_eq!(count(&mut shard), (n_keys + 1, 1));
+        shard.call("DEL key1 key2");
+        assert_eq!(count(&mut shard), (n_keys - 1, 1));
+    }
+}
+
+#[test]
+fn a_known_count_follows_expiry_and_flushes() {
+    let mut shard = shard();
+    shard.set_many("{tag}", 1_000);
+    shard.call("PEXPIRE {tag}1 10");
+    shard.call("PEXPIRE {tag}2 20");
+    shard.call("HSETEX hash PX 30 FIELDS 1 field 1");
+    shard.time.advance(30);
+    for (elapsed_ms, n_keys) in [(0, 1_001), (9, 1_001), (10, 1_000), (30, 998), (20, 999)] {
+        assert_eq!(shard.count_keys(&[RingRange::FULL], START_MS + elapsed_ms).0, n_keys);
+    }
+    shard.call_as_router(&format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL)));
+    assert_eq!(shard.count_keys(&[RingRange::FULL], START_MS + 20).0, 0);
+}
+
+#[test]
+fn known_counts_stay_exact_while_keys_and_ranges_change() {
+    let (mut shard, mut random) = (shard(), shell::rng::SplitMix64::new(1));
+    shard.set_many("key", 1_500);
+    shard.set_many("{tag}", 700);
+    let all = |prefix, n_keys| (0..n_keys).map(move |it| format!("{prefix}{it}"));
+    let mut names = BTreeSet::from_iter(all("key", 1_500).chain(all("{tag}", 700)));
+    for _ in 0..60 {
+        let name = format!("{}{}", ["key", "{tag}"][random.below(2) as usize], random.below(2_000));
+        match names.insert(name.clone()) || !names.remove(&name) {
+            true => shard.call(&format!("SET {name} 1")),
+            false => shard.call(&format!("DEL {name}")),
+        };
+        let mut ends = [(); 2].map(|()| key(&format!("{{tag}}{}", random.below(3))).point());
+        ends[random.below(2) as usize] = Point(u128::from(random.below(8)) << 125);
+        ends.sort();
+        for range in [RingRange::new(ends[0], ends[1]).unwrap(), RingRange::FULL] {
+            let n_keys = names.iter().filter(|name| range.contains(key(name).point())).count();
+            assert_eq!(shard.count_keys(&[range], START_MS).0, n_keys);
+        }
+    }
 }
