@@ -49,7 +49,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves to just before `key`, which must not lie behind the cursor, and returns its value.
-    /// Leaves in between are not read.
+    /// Leaves in between are not read. After an error, it can still seek a later key.
     pub fn seek<P: PageSource>(
         &mut self,
         pages: &mut P,
@@ -63,8 +63,9 @@ impl<'a> Cursor<'a> {
             }
             self.rank = self.rank.saturating_add(1);
         }
-        let tree = self.tree;
-        let found = tree.find_with(pages, key, |step| self.enter(step))?;
+        let mut leaf = None;
+        let found = self.tree.find_with(pages, key, |step| leaf = Some(step))?;
+        self.enter(leaf.ok_or(Corrupt)?);
         self.rank = found.rank;
         Ok(found.value)
     }

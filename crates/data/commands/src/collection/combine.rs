@@ -87,13 +87,21 @@ pub(crate) fn combine(
     let mut merge = Merge::new(ctx, merged)?;
     let mut occurrences = Vec::new();
     let mut n_keys = 0_u64;
+    let mut first_miss = None;
     'keys: while let Some(key) = merge.advance(ctx, &mut occurrences)? {
         n_keys += 1;
         if n_keys.is_multiple_of(KEYS_PER_TIME_CHECK) {
             ctx.keyspace.check_time()?;
         }
         for (index, input) in (n_merged..).zip(filters.iter_mut()) {
-            let value = input.seek(ctx, &key)?;
+            let value = match input.seek(ctx, &key) {
+                // Go on, so that the pages of all keys are fetched together.
+                Err(miss) if ctx.keyspace.is_listing_reads() => {
+                    first_miss.get_or_insert(miss);
+                    continue 'keys;
+                }
+                value => value?,
+            };
             if value.is_some() != (operation == Operation::Intersection) {
                 continue 'keys;
             }
@@ -103,7 +111,7 @@ pub(crate) fn combine(
             break;
         }
     }
-    Ok(())
+    first_miss.map_or(Ok(()), Err)
 }
 
 /// Counts the keys that all inputs have, up to `limit` unless that is 0.

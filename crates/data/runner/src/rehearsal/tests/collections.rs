@@ -26,6 +26,27 @@ fn scattered_members_take_one_round_for_each_level() {
 }
 
 #[test]
+fn a_small_set_fetches_only_the_pages_of_its_members_from_a_large_one() {
+    for n_members in [1_000, 10_000] {
+        let mut data = Fixture::new();
+        for first in (0..n_members).step_by(1_000) {
+            data.call(&format!("SADD large {}", elements(first..first + 1_000)));
+        }
+        data.call(&format!("SADD small {}", elements([1, 2, 3, 4, 5, 6, 7, 20_000])));
+        for (line, expected) in [
+            ("SINTERCARD 2 large small", ":7".to_owned()),
+            ("ZINTERCARD 2 large small", ":7".to_owned()),
+            ("SDIFF small large", elements([20_000])),
+        ] {
+            data.hints.0.clear();
+            assert_eq!(data.call(line), expected);
+            let n_pages: usize = data.rounds.iter().map(|round| round.pages.len()).sum();
+            assert!(data.rounds.len() <= 5 && n_pages <= 32, "{}, {n_pages}", data.rounds.len());
+        }
+    }
+}
+
+#[test]
 fn a_collection_changes_slots_in_a_logarithmic_number_of_rounds() {
     let mut data = filled("RPUSH l");
     assert_eq!(data.call("RENAME l m"), "+OK");
