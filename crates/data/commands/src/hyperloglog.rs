@@ -9,7 +9,7 @@ use store::{Kind, RecordKey};
 
 use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
 use format::{Encoding, Stored};
-use sketch::Sketch;
+use sketch::{Sketch, estimate, register_of};
 
 /// The cost of merging one HyperLogLog, as a number of elements of a collection.
 const MERGE_COST: usize = 100;
@@ -32,8 +32,7 @@ fn load(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Option<Stored>, Comman
 }
 
 /// Writes the command's first key, and keeps its TTL.
-fn save(ctx: &mut Context<'_>, sketch: &Sketch, encoding: Encoding) -> Result<(), CommandError> {
-    let value = format::encode(sketch, encoding);
+fn save(ctx: &mut Context<'_>, value: Vec<u8>) -> Result<(), CommandError> {
     ctx.check_length(value.len())?;
     let expiry_ms = ctx.entry()?.and_then(|entry| entry.expiry_ms);
     ctx.put(value, expiry_ms);
@@ -54,34 +53,36 @@ fn union(ctx: &mut Context<'_>) -> Result<(Sketch, Encoding), CommandError> {
 }
 
 fn add(ctx: &mut Context<'_>) -> CommandResult {
-    let (stored, mut sketch) = (load(ctx, ctx.key)?, Sketch::default());
-    if let Some(stored) = &stored {
-        stored.merge_into(&mut sketch)?;
-    }
-    let mut is_changed = stored.is_none();
-    for element in ctx.command.args().skip(2) {
-        is_changed |= sketch.add(element);
-    }
-    if is_changed {
-        save(ctx, &sketch, stored.map_or(Encoding::Sparse, |stored| stored.encoding))?;
-    }
-    Ok(Reply::flag(is_changed))
+    let stored = load(ctx, ctx.key)?;
+    let registers = ctx.command.args().skip(2).map(register_of);
+    let changed = match &stored {
+        Some(stored) if stored.encoding == Encoding::Dense => stored.raise_dense(registers),
+        _ => {
+            let mut sketch = Sketch::default();
+            stored.iter().try_for_each(|stored| stored.merge_into(&mut sketch))?;
+            let is_changed = registers.fold(stored.is_none(), |any, it| sketch.raise(it) | any);
+            is_changed.then(|| format::encode(&sketch, Encoding::Sparse))
+        }
+    };
+    let reply = Reply::flag(changed.is_some());
+    changed.map_or(Ok(()), |value| save(ctx, value)).map(|()| reply)
 }
 
 /// Unlike in Redis, this does not store the count in the value, so that it remains a read.
 fn count(ctx: &mut Context<'_>) -> CommandResult {
-    let cached = match ctx.keys {
-        [key] => load(ctx, key)?.and_then(|stored| stored.cached_count),
-        _ => None,
-    };
-    Ok(Reply::Integer(match cached {
-        Some(count) => count,
-        None => union(ctx)?.0.estimate(),
+    let [key] = ctx.keys else { return Ok(Reply::Integer(estimate(&union(ctx)?.0.histogram()))) };
+    Ok(Reply::Integer(match load(ctx, key)? {
+        Some(Stored { cached_count: Some(count), .. }) => count,
+        Some(stored) => {
+            ctx.work.process(MERGE_COST)?;
+            estimate(&stored.histogram()?)
+        }
+        None => 0,
     }))
 }
 
 fn merge(ctx: &mut Context<'_>) -> CommandResult {
     let (sketch, encoding) = union(ctx)?;
-    save(ctx, &sketch, encoding)?;
+    save(ctx, format::encode(&sketch, encoding))?;
     Ok(Reply::Ok)
 }

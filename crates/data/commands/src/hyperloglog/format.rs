@@ -11,9 +11,12 @@
 //! | `01llllll llllllll` | up to 16,384 zeros |
 //! | `1vvvvvll` | up to 4 times a value from 1 to 32 |
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use bytes::{Buf as _, Bytes};
 
-use super::sketch::{N_REGISTERS, Sketch};
+use super::sketch::{Histogram, N_REGISTERS, N_VALUES, Register, Sketch, histogram_of};
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
@@ -57,17 +60,49 @@ impl Stored {
     /// Raises each register of `sketch` to the stored one. Fails with the text of an error reply
     /// unless the runs cover exactly all registers.
     pub(super) fn merge_into(&self, sketch: &mut Sketch) -> Result<(), &'static str> {
-        let mut registers = &mut sketch.registers[..];
         if self.encoding == Encoding::Dense {
-            let groups = registers.as_chunks_mut::<4>().0.iter_mut();
-            for (group, &[a, b, c]) in groups.zip(self.body.as_chunks().0) {
-                let bits = u32::from_le_bytes([a, b, c, 0]);
-                for (register, shift) in group.iter_mut().zip([0, 6, 12, 18]) {
-                    *register = (*register).max((bits >> shift) as u8 & 0x3f);
-                }
+            let groups = sketch.registers.as_chunks_mut::<4>().0.iter_mut();
+            for (group, stored) in groups.zip(self.dense_groups()) {
+                group.iter_mut().zip(stored).for_each(|(it, value)| *it = value.max(*it));
             }
             return Ok(());
         }
+        self.visit_runs(|indexes, value| {
+            let run = sketch.registers.get_mut(indexes).unwrap_or_default();
+            run.iter_mut().for_each(|register| *register = value.max(*register));
+        })
+    }
+
+    /// Counts the registers without decoding them into a sketch. Fails like [`Self::merge_into`].
+    pub(super) fn histogram(&self) -> Result<Histogram, &'static str> {
+        if self.encoding == Encoding::Dense {
+            return Ok(histogram_of(self.dense_groups()));
+        }
+        let mut histogram = [0; N_VALUES];
+        self.visit_runs(|run, value| histogram[usize::from(value) % N_VALUES] += run.len() as u32)?;
+        Ok(histogram)
+    }
+
+    /// Raises some registers of a dense value. Returns the new value, unless none has changed.
+    pub(super) fn raise_dense(&self, registers: impl Iterator<Item = Register>) -> Option<Vec<u8>> {
+        let mut body = Cow::Borrowed(self.body.as_chunks().0);
+        for (index, value) in registers {
+            let mut group = unpack(*body.get(index / 4)?);
+            if std::mem::replace(&mut group[index % 4], value) < value {
+                *body.to_mut().get_mut(index / 4)? = pack(group);
+            }
+        }
+        let Cow::Owned(body) = body else { return None };
+        Some([&header(Encoding::Dense), body.as_flattened()].concat())
+    }
+
+    fn dense_groups(&self) -> impl Iterator<Item = [u8; 4]> {
+        self.body.as_chunks().0.iter().copied().map(unpack)
+    }
+
+    /// Calls `visit` with the indexes and the value of each run of a sparse value.
+    fn visit_runs(&self, mut visit: impl FnMut(Range<usize>, u8)) -> Result<(), &'static str> {
+        let mut run = 0..0;
         let mut bytes = self.body.iter().copied();
         while let Some(byte) = bytes.next() {
             let (value, length) = match byte {
@@ -77,11 +112,23 @@ impl Stored {
                 }
                 0x80.. => ((byte >> 2 & 0x1f) + 1, (byte & 3).into()),
             };
-            let run = registers.split_off_mut(..=usize::from(length)).ok_or(INVALID_RUNS)?;
-            run.iter_mut().for_each(|register| *register = value.max(*register));
+            run = run.end..run.end + usize::from(length) + 1;
+            if run.end > N_REGISTERS {
+                return Err(INVALID_RUNS);
+            }
+            visit(run.clone(), value);
         }
-        if registers.is_empty() { Ok(()) } else { Err(INVALID_RUNS) }
+        if run.end == N_REGISTERS { Ok(()) } else { Err(INVALID_RUNS) }
     }
+}
+
+fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
+    let bits = u32::from_le_bytes([a, b, c, 0]);
+    [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 0x3f)
+}
+
+const fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
+    [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
 /// Encodes a sketch. It is dense if the sparse encoding is not `preferred`, or cannot hold it.
@@ -96,10 +143,7 @@ fn header(encoding: Encoding) -> Vec<u8> {
 
 fn encode_dense(sketch: &Sketch) -> Vec<u8> {
     let mut out = header(Encoding::Dense);
-    out.reserve_exact(DENSE_BYTES);
-    for &[a, b, c, d] in sketch.registers.as_chunks().0 {
-        out.extend_from_slice(&[a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]);
-    }
+    out.extend(sketch.registers.as_chunks().0.iter().flat_map(|group| pack(*group)));
     out
 }
 
@@ -123,11 +167,14 @@ fn encode_sparse(sketch: &Sketch) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::sketch::register_of;
     use super::*;
 
     fn decode(value: Vec<u8>) -> Result<(Encoding, Sketch), &'static str> {
         let (stored, mut sketch) = (Stored::parse(&value.into())?, Sketch::default());
-        stored.merge_into(&mut sketch)?;
+        let merged = stored.merge_into(&mut sketch);
+        assert_eq!(stored.histogram(), merged.map(|()| sketch.histogram()));
+        merged?;
         Ok((stored.encoding, sketch))
     }
 
@@ -137,7 +184,8 @@ mod tests {
         for (n_elements, encoding) in
             [(0, Encoding::Sparse), (1_000, Encoding::Sparse), (3_000, Encoding::Dense)]
         {
-            (0..n_elements).for_each(|element: u32| _ = sketch.add(&element.to_be_bytes()));
+            (0..n_elements)
+                .for_each(|element: u32| _ = sketch.raise(register_of(&element.to_be_bytes())));
             assert_eq!(decode(encode(&sketch, Encoding::Sparse)), Ok((encoding, sketch.clone())));
         }
         for (value, encoding) in
@@ -146,6 +194,17 @@ mod tests {
             let mut sketch = Sketch::default();
             sketch.registers[N_REGISTERS - 9..].fill(value);
             assert_eq!(decode(encode(&sketch, Encoding::Sparse)), Ok((encoding, sketch)));
+        }
+    }
+
+    #[test]
+    fn a_dense_value_changes_like_its_sketch() {
+        let mut sketch = Sketch::default();
+        for (elements, is_changed) in [(0..5_000_u32, true), (10..20, false), (0..9_000, true)] {
+            let stored = Stored::parse(&encode_dense(&sketch).into()).unwrap();
+            let registers = elements.map(|element| register_of(&element.to_be_bytes()));
+            registers.clone().for_each(|register| _ = sketch.raise(register));
+            assert_eq!(stored.raise_dense(registers), is_changed.then(|| encode_dense(&sketch)));
         }
     }
 

@@ -7,6 +7,8 @@ const INDEX_BITS: usize = 14;
 /// The number of bits of a hash in which trailing zeros are counted.
 const RUN_BITS: usize = 64 - INDEX_BITS;
 pub(super) const N_REGISTERS: usize = 1 << INDEX_BITS;
+/// A register has six bits.
+pub(super) const N_VALUES: usize = 1 << 6;
 
 /// Each register holds one more than the longest run of zeros among the hashes that select it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,29 +23,50 @@ impl Default for Sketch {
 }
 
 impl Sketch {
-    /// Records an element. Returns whether that changed a register.
-    pub(super) fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur_hash_64a(element);
-        let run = (hash >> INDEX_BITS | 1 << RUN_BITS).trailing_zeros() as u8 + 1;
-        let register = &mut self.registers[hash as usize % N_REGISTERS];
-        std::mem::replace(register, run.max(*register)) < run
+    /// Raises a register to at least a value. Returns whether that has changed it.
+    pub(super) fn raise(&mut self, (index, value): Register) -> bool {
+        let register = &mut self.registers[index % N_REGISTERS];
+        std::mem::replace(register, value.max(*register)) < value
     }
 
-    /// Estimates the number of distinct elements.
-    pub(super) fn estimate(&self) -> i64 {
-        let mut histogram = [0_u32; 256];
-        for register in self.registers.iter() {
-            histogram[usize::from(*register)] += 1;
-        }
-        let m = N_REGISTERS as f64;
-        let mut z = m * tau((m - f64::from(histogram[RUN_BITS + 1])) / m);
-        for n_registers in histogram[1..=RUN_BITS].iter().rev() {
-            z = (z + f64::from(*n_registers)) * 0.5;
-        }
-        z += m * sigma(f64::from(histogram[0]) / m);
-        let alpha = std::f64::consts::LOG2_E / 2.0;
-        (alpha * m * m / z).round() as i64
+    pub(super) fn histogram(&self) -> Histogram {
+        histogram_of(self.registers.as_chunks().0.iter().copied())
     }
+}
+
+/// The index of a register, and a value for it.
+pub(super) type Register = (usize, u8);
+/// How many registers have each value.
+pub(super) type Histogram = [u32; N_VALUES];
+
+/// The register that an element selects, and the least value that it must then have.
+pub(super) fn register_of(element: &[u8]) -> Register {
+    let hash = murmur_hash_64a(element);
+    (hash as usize % N_REGISTERS, (hash >> INDEX_BITS | 1 << RUN_BITS).trailing_zeros() as u8 + 1)
+}
+
+/// Counts registers in groups of four. Most have one of a few values, and with a single counter for
+/// each value, an increment would often wait for the previous one.
+pub(super) fn histogram_of(groups: impl Iterator<Item = [u8; 4]>) -> Histogram {
+    let mut counters = [[0_u32; 4]; N_VALUES];
+    for group in groups {
+        for (lane, value) in group.into_iter().enumerate() {
+            counters[usize::from(value) % N_VALUES][lane] += 1;
+        }
+    }
+    counters.map(|lanes| lanes.iter().sum())
+}
+
+/// Estimates the number of distinct elements.
+pub(super) fn estimate(histogram: &Histogram) -> i64 {
+    let m = N_REGISTERS as f64;
+    let mut z = m * tau((m - f64::from(histogram[RUN_BITS + 1])) / m);
+    for n_registers in histogram[1..=RUN_BITS].iter().rev() {
+        z = (z + f64::from(*n_registers)) * 0.5;
+    }
+    z += m * sigma(f64::from(histogram[0]) / m);
+    let alpha = std::f64::consts::LOG2_E / 2.0;
+    (alpha * m * m / z).round() as i64
 }
 
 /// The correction for the fraction `x` of registers that are zero.
