@@ -89,9 +89,27 @@ local function is_less(a, b)
   return a < b
 end
 
+-- Within these limits, even the worst case of the built-in quicksort takes under a second.
+local MAX_C_SORT_ELEMENTS, MAX_C_SORT_STRING_BYTES = 2 ^ 13, 2 ^ 6
+
+-- Whether the elements are few, and either all numbers or all short strings.
+local function is_quick_to_sort(list)
+  local length, kind = #list, type(rawget(list, 1))
+  if length > MAX_C_SORT_ELEMENTS or getmetatable(list) or kind ~= 'number' and kind ~= 'string' then
+    return false
+  end
+  for index = 1, length do
+    local value = list[index]
+    if type(value) ~= kind or kind == 'string' and #value > MAX_C_SORT_STRING_BYTES then
+      return false
+    end
+  end
+  return true
+end
+
 function table.sort(...)
   local list, compare = ...
-  if type(list) ~= 'table' then
+  if type(list) ~= 'table' or compare == nil and is_quick_to_sort(list) then
     return sort(...)
   end
   return sort(list, compare == nil and is_less or interruptible(compare))

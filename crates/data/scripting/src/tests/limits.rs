@@ -180,6 +180,8 @@ fn long_library_calls_are_aborted() {
             &format!("for _ in string.gmatch({pattern}) do end"),
             &format!("{holes} table.remove(t, 1)"),
             "table.insert({}, -2^31, 1)",
+            "local t, a, b = {}, string.rep('x', 2^21), string.rep('x', 2^21 + 1) \
+             for n = 1, 8000, 2 do t[n], t[n + 1] = a, b end table.sort(t)",
             // The hash part is full, so each element that moves causes a rehash.
             "local t = {} for n = 1, 2^15 - 18 do t[-n] = 1 end \
              for n = 16, 0, -1 do t[2^n] = 1 end table.insert(t, 1, 1)",
@@ -195,6 +197,17 @@ fn table_insert_and_remove_work_on_long_lists() {
              return {{table.remove(t, '1'), t[1], t[2], t[2000], #t}}"
         );
         assert_eq!(run(&text), "[:1 x :2 :2000 :2000]", "{list}");
+    }
+}
+
+#[test]
+fn table_sort_orders_lists_on_both_sides_of_its_limits() {
+    for (length, element) in [(8_192, "-n"), (8_193, "-n"), (9, "-n .. ''"), (9, "-n .. long")] {
+        let text = format!(
+            "local t, long = {{}}, string.rep('x', 64) for n = 1, {length} do t[n] = {element} end \
+             table.sort(t) for n = 2, #t do assert(t[n - 1] < t[n]) end return #t"
+        );
+        assert_eq!(run(&text), format!(":{length}"));
     }
 }
 
