@@ -21,8 +21,8 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::commands::scripts::SharedScripts;
 use crate::control::membership::MembershipSource;
-use crate::data::DataThread;
 use crate::data::thread::Thread;
+use crate::data::{DataThread, Listeners};
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::{Inspector, KubernetesSource};
@@ -62,17 +62,18 @@ impl Router {
         // Busy polling only pays off on loopback; elsewhere network latency dwarfs a wakeup.
         let busy_polls = config.resp_address.ip().is_loopback()
             && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
-        Self::start_with(config, |number, data| {
+        Self::start_with(config, Threads::Dedicated, |number, data| {
             start_worker(number, DataThread { busy_polls, ..data })
         })
     }
 
     fn start_with(
         config: Config,
+        threads: Threads,
         start: impl Fn(usize, DataThread) -> anyhow::Result<ThreadExit>,
     ) -> anyhow::Result<Self> {
         let Components { resp_address, http_address, leave, drain, data, control } =
-            assemble(config)?;
+            assemble(config, threads)?;
         let mut threads = Vec::with_capacity(data.len() + 1);
         for (number, data) in data.into_iter().enumerate() {
             threads.push(start(number, data)?);
@@ -112,7 +113,15 @@ pub(crate) struct Components {
     pub(crate) control: Control,
 }
 
-pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
+/// Whether the workers have their threads to themselves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Threads {
+    Dedicated,
+    /// Shards run on them too, so the router gets a [standby](Listeners::Standby) worker.
+    Shared,
+}
+
+pub(crate) fn assemble(mut config: Config, threads: Threads) -> anyhow::Result<Components> {
     config.clients_max = open_files::cap_to_quota(config.clients_max, Purpose::Clients);
     let (source, administration) = source(&config)?;
     anyhow::ensure!(config.threads > 0, "a router needs at least one data thread");
@@ -121,6 +130,10 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     let listeners = bind_shared(config.resp_address, config.threads)?;
     let resp_address = listeners.first().context("no RESP listener")?.local_addr()?;
     (config.resp_address, config.http_address) = (resp_address, http_address);
+    let clones = || listeners.iter().map(StdListener::try_clone).collect::<Result<_, _>>();
+    let standby = (threads == Threads::Shared).then(clones).transpose()?.map(Listeners::Standby);
+    let listeners = Vec::from_iter(listeners.into_iter().map(Listeners::Own).chain(standby));
+    config.threads = listeners.len();
 
     let config = Arc::new(config);
     let router = Arc::new(RouterState::new(&config)?);
@@ -132,9 +145,9 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     let (scripts, new_scripts) = SharedScripts::new(config.script_bytes_max());
     let mut new_scripts = Some(new_scripts);
     let (mut data, mut senders) = (Vec::new(), Vec::new());
-    for (number, listener) in listeners.into_iter().enumerate() {
+    for (number, listeners) in listeners.into_iter().enumerate() {
         let (sender, requests) = mpsc::channel(MAX_REQUESTS);
-        senders.push(sender);
+        senders.extend(matches!(listeners, Listeners::Own(_)).then_some(sender));
         let thread = Thread::new(
             number,
             Arc::clone(&config),
@@ -146,7 +159,7 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
         let new_scripts = new_scripts.take();
         data.push(DataThread {
             thread,
-            listener,
+            listeners,
             tables,
             requests,
             new_scripts,
@@ -264,7 +277,10 @@ pub fn run_on_pool(
     let config = Config { options, ..config };
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let router =
-        Router::start_with(config, |number, data| Ok(start_worker_on(threads, number, data)))?;
+        Router::start_with(config, Threads::Shared, |number, data| match data.listeners {
+            Listeners::Own(_) => Ok(start_worker_on(threads, number, data)),
+            Listeners::Standby(_) => start_worker(number, data),
+        })?;
     runtime.block_on(stopped);
     router.stop()
 }

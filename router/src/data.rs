@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::future::{join, join5};
-use net::{Acceptor, StdListener, TcpListener};
 use resp::Command;
 use shell::drain::DrainToken;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -16,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use self::admission::Admission;
 use self::client::SubmittedPipeline;
+pub(crate) use self::listeners::Listeners;
 use self::load_meter::LoadMeter;
 use self::stall_clock::TICK_INTERVAL;
 use self::thread::Thread;
@@ -38,6 +38,7 @@ mod function_store;
 #[cfg(feature = "testing")]
 pub mod hot_paths;
 mod inbox;
+mod listeners;
 mod load_meter;
 mod messaging;
 mod monitors;
@@ -68,7 +69,7 @@ pub(crate) enum Request {
 /// A data thread's state, listener and input channels.
 pub(crate) struct DataThread {
     pub(crate) thread: Thread,
-    pub(crate) listener: StdListener,
+    pub(crate) listeners: Listeners,
     pub(crate) tables: watch::Receiver<Arc<Table>>,
     pub(crate) requests: mpsc::Receiver<Request>,
     /// New scripts to store in the cluster. Set only on the thread that runs background work.
@@ -81,7 +82,7 @@ pub(crate) struct DataThread {
 impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
-        let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
+        let Self { thread, listeners, tables, requests, new_scripts, drain, busy_polls } = self;
         let worker = Worker::new(
             thread,
             rename::spawn,
@@ -89,7 +90,6 @@ impl DataThread {
             client_task::call_in,
             dispatch::deliver,
         );
-        let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let table_task = spawn_local(follow_tables(tables.clone(), Rc::clone(&worker)));
         let inbox = worker.thread.take_inbox().context("the worker has no inbox")?;
         let inbox_task = spawn_local(inbox::serve(inbox, tables.clone(), Rc::clone(&worker)));
@@ -111,17 +111,9 @@ impl DataThread {
         }
         let requests = spawn_local(serve_requests(requests, Rc::clone(&worker)));
         let mut admission = Admission::new(Rc::clone(&worker), drain.clone());
-        let mut acceptor = Acceptor::new(listener);
-        let accepting = async {
-            loop {
-                admission.admit(acceptor.accept().await.0.into());
-            }
-        };
-        tokio::select! {
-            () = accepting => {}
-            () = drain.signaled() => {}
-        }
-        acceptor.into_backlog().for_each(|(stream, _)| admission.admit(stream.into()));
+        let accepting =
+            listeners.accept(&mut admission, &worker.thread.router.active_workers, &drain);
+        accepting.await.context("register the RESP listener")?;
         worker.thread.router.peers.end_moves(worker.thread.number).await;
         worker.drain_clients();
         let wait = worker.thread.config.drain_timeout;

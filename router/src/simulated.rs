@@ -2,7 +2,7 @@
 
 use tokio::task::spawn_local;
 
-use crate::app::{Components, assemble};
+use crate::app::{Components, Threads, assemble};
 use crate::{Config, OptionValues, ThreadUse};
 
 /// Runs a router until dropped, which simulates a crash. Must be called inside a `LocalSet`.
@@ -13,7 +13,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     // A health check reads the memory usage of the real process, and a worker's load is real too.
     let options = OptionValues { thread_use: ThreadUse::Cycle, ..config.options };
     let config = Config { health_interval: None, options, ..config };
-    let Components { drain, data, control, .. } = assemble(config)?;
+    let Components { drain, data, control, .. } = assemble(config, Threads::Dedicated)?;
     for data in data {
         spawn_local(data.serve());
     }

@@ -1,10 +1,14 @@
-//! A cached script survives a restart of the whole cluster, until `SCRIPT FLUSH`.
+//! A cached script survives a restart of the whole cluster, until `SCRIPT FLUSH`. A running one can
+//! be stopped.
+
+use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::resp::{Client, frame};
 use e2e::{scenario, wait};
 use resp::redis::script_sha;
+use tokio::time::timeout;
 
 const SENT: &str = "return(redis.call('incrby',KEYS[1],ARGV[1]))";
 const LOADED: &str = "return(redis.call('get',KEYS[1]))";
@@ -63,6 +67,45 @@ fn a_flush_covers_the_scripts_that_are_not_yet_persisted() -> anyhow::Result<()>
             client.require(&format!("SCRIPT EXISTS {sha}"), "[0]").await?;
         }
         cluster.stop().await
+    })
+}
+
+#[test]
+fn a_new_connection_stops_a_script_that_blocks_the_only_shared_thread() -> anyhow::Result<()> {
+    scenario(async {
+        let extra_args = ["--max-script-ms", "60000"].map(String::from).into();
+        let options = Options { router_threads: 1, extra_args, ..Options::shards(1) };
+        for kill in ["CLIENT KILL ID {id}", "SCRIPT KILL", "CLIENT KILL USER default"] {
+            let mut cluster = LocalCluster::start(options.clone()).await?;
+            // Two workers issue IDs in turn, so their parity tells which has a connection.
+            let connect = async || {
+                let mut client = cluster.client().await?;
+                let id: u64 = client.words("CLIENT ID").await?.parse()?;
+                anyhow::Ok((client, id))
+            };
+            let (mut client, id) = connect().await?;
+            client.send(&frame(&[b"EVAL", b"while true do end", b"1", b"key"])).await?;
+            let mut admin =
+                wait::until("the script blocks its thread", SETTLE_TIMEOUT, async || {
+                    let (admin, admin_id) = timeout(Duration::from_secs(2), connect()).await??;
+                    ensure!(admin_id % 2 != id % 2, "the script has not started");
+                    Ok(admin)
+                })
+                .await?;
+            // SCRIPT KILL spares a script that has had little CPU time so far.
+            wait::until(kill, SETTLE_TIMEOUT, async || {
+                let reply = admin.words(&kill.replace("{id}", &id.to_string())).await?;
+                ensure!(reply == "OK" || reply.parse().is_ok_and(|n: u32| n > 0), "{reply}");
+                Ok(())
+            })
+            .await?;
+            if let Ok(reply) = client.read_reply().await {
+                ensure!(reply.text().contains("killed"), "{kill}: {}", reply.text());
+            }
+            admin.require("SET key 1", "OK").await?;
+            cluster.stop().await?;
+        }
+        Ok(())
     })
 }
 

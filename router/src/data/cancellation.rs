@@ -8,6 +8,7 @@ use tokio::task::spawn_local;
 
 use crate::Config;
 use crate::data::thread::Thread;
+use crate::peers::filter::ClientFilter;
 use crate::peers::message::{Request, Response};
 use crate::routing::table::Table;
 
@@ -38,5 +39,27 @@ pub(super) fn cancel_clients(clients: Vec<u64>, table: &Table, thread: &Thread) 
         let work = Cancellation::Clients(clients);
         thread.router.supervisor.cancel(&work);
         spawn_local(cancel_on_shards(work, table, &thread.config));
+    }
+}
+
+/// Stops the work of the clients that `caller` is about to kill, if a long command is blocking a
+/// thread of this process. Their worker may be on that thread, and could then not kill them.
+pub(super) fn cancel_before_kill(
+    filter: &ClientFilter,
+    caller: u64,
+    table: &Table,
+    thread: &Thread,
+) {
+    match filter.work().filter(|_| shell::busy::is_busy()) {
+        Some(Cancellation::Clients(mut clients)) => {
+            // Any other ID may yet be given to a client.
+            clients.retain(|id| *id != caller && thread.router.peers.has_issued(*id));
+            cancel_clients(clients, table, thread);
+        }
+        Some(work) => {
+            thread.router.supervisor.cancel(&work);
+            spawn_local(cancel_on_shards(work, table, &thread.config));
+        }
+        None => {}
     }
 }

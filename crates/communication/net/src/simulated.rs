@@ -40,6 +40,14 @@ impl StdListener {
         Ok(self.0)
     }
 
+    /// Another handle for the same address.
+    ///
+    /// # Errors
+    /// Never fails.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self(self.0, self.1))
+    }
+
     /// Does nothing, because simulated sockets never block.
     ///
     /// # Errors

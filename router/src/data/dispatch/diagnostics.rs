@@ -12,7 +12,7 @@ use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::data::cancellation::cancel_on_shards;
+use crate::data::cancellation::{cancel_before_kill, cancel_on_shards};
 use crate::data::client::{Client, Connection, DeferredReply};
 use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
@@ -39,7 +39,8 @@ pub(super) fn list_clients(command: &Command, session: &Session, thread: &Rc<Thr
     }))
 }
 
-pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thread>) -> Plan {
+pub(super) fn kill_clients(command: &Command, session: &Session, worker: &Worker) -> Plan {
+    let thread = Rc::clone(&worker.thread);
     let filter = ClientFilter::of_kill(command, session)?;
     if let Some(user) = filter.user.as_deref()
         && thread.router.accounts.existing(user.as_bytes()).is_none()
@@ -48,10 +49,10 @@ pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thr
     }
     let is_old_form = command.len() == 3;
     let is_unique = filter.is_unique();
-    let request = Request::Kill { filter, caller: session.id() };
-    let thread = Rc::clone(thread);
+    let (caller, table) = (session.id(), worker.shared_table());
     Ok(Box::pin(async move {
-        let response = thread.request(request).await;
+        cancel_before_kill(&filter, caller, &table, &thread);
+        let response = thread.request(Request::Kill { filter, caller }).await;
         let count = response.count;
         if response.is_partial && !(is_unique && count > 0) {
             return Err(incomplete(&format!("killed at least {count} clients")));

@@ -66,7 +66,7 @@ impl ClientState {
         let Self { session, connection, thread, tracking, .. } = self;
         Some(match id {
             Id::Acl => Ok(user_store::plan(command, ctx.worker)?),
-            Id::Client if command.arg_is(1, "KILL") => kill_clients(command, session, thread),
+            Id::Client if command.arg_is(1, "KILL") => kill_clients(command, session, ctx.worker),
             Id::Client if command.arg_is(1, "LIST") => list_clients(command, session, thread),
             Id::Client if command.arg_is(1, "UNBLOCK") => unblock_client(command, thread),
             Id::Client if command.arg_is(1, "TRACKING") => {
