@@ -11,6 +11,9 @@ use crate::number::{as_number, to_i64};
 
 /// Tables deeper than this are packed as nil, as in Redis.
 const MAX_PACKED_DEPTH: usize = 16;
+/// A map with at most this many entries is traversed only once. Each kept string or table takes one
+/// of Lua's few thousand stack slots.
+const MAX_KEPT_PAIRS: usize = 32;
 const BAD: &str = "Bad data format in input.";
 const MISSING: &str = "Missing bytes in input.";
 
@@ -96,22 +99,28 @@ fn write_table(
     meter: &Meter,
 ) -> Result<(), Abort> {
     let (mut n_values, mut highest) = (0, Some(0));
+    let mut pairs = Vec::new();
     for pair in entries(table, meter)? {
         meter.charge(0)?;
-        let index = pair?.0.as_usize().filter(|index| *index > 0);
+        let pair = pair?;
+        let index = pair.0.as_usize().filter(|index| *index > 0);
         highest = highest.zip(index).map(|(highest, index)| index.max(highest));
         n_values += 1;
+        pairs.extend((n_values <= MAX_KEPT_PAIRS).then_some(pair));
     }
     if highest == Some(n_values) {
         write_length(out, n_values, (0x90, 15), [0, 0xdc, 0xdd])?;
         return (1..=n_values).try_for_each(|at| write(out, &table.raw_get(at)?, depth, meter));
     }
     write_length(out, n_values, (0x80, 15), [0, 0xde, 0xdf])?;
-    entries(table, meter)?.try_for_each(|pair| {
-        let (key, value) = pair?;
+    let mut write_pair = |(key, value)| {
         write(out, &key, depth, meter)?;
         write(out, &value, depth, meter)
-    })
+    };
+    if n_values <= MAX_KEPT_PAIRS {
+        return pairs.into_iter().try_for_each(write_pair);
+    }
+    entries(table, meter)?.try_for_each(|pair| write_pair(pair?))
 }
 
 /// Returns the next offset (-1 at the end), followed by up to `limit` values read from `offset`. If

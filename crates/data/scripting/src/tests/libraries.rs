@@ -49,6 +49,12 @@ fn message_pack() {
              cmsgpack.unpack(cmsgpack.pack(t)) return {u[2].a, u[3], u[4], u[5], #u[6]}",
             "[b :70000 :-70000 :5000000000 :40]",
         ),
+        (
+            "local t, sums = {}, {} for n = 1, 33 do t['k' .. n] = n sums[n] = 0 \
+             for _, it in pairs(cmsgpack.unpack(cmsgpack.pack(t))) do sums[n] = sums[n] + it end \
+             end return {sums[32], sums[33]}",
+            "[:528 :561]",
+        ),
         ("return {cmsgpack.unpack_one(cmsgpack.pack(1, 2, 3), 1)}", "[:2 :2]"),
         ("return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 5)}", "[:-1 :1 :2 :3]"),
         (
