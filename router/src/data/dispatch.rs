@@ -436,7 +436,10 @@ impl ClientState {
             && !matches!(entry.work.pending_action(), Some(Action::Subscription(..)));
         let is_bulk = is_internal
             || matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
-            || self.thread.is_restoring.get();
+            || self.thread.is_restoring.get()
+            // No client can see in which order a closed database is filled.
+            || entry.context.is_bulk
+                && self.thread.router.settings.closed().to_reads.contains(entry.context.database);
         entry.order = match self.thread.config.options.pipeline_order {
             _ if is_bulk => Order::Bulk,
             PipelineOrder::Strict if !planted::is(Bug::StrictPipelineFansOut) => Order::Strict,

@@ -40,6 +40,22 @@ fn values(client: &mut Client) -> String {
 }
 
 #[test]
+fn the_writes_that_fill_a_closed_database_form_no_unit() {
+    let (world, mut client) = start();
+    world.bypass_proxies();
+    warm_up(&mut client);
+    let body = increments().map(|line| line + "\r\n").concat();
+    let forms_unit = |client: &mut Client| {
+        let before = ["units", "transactions"].map(|name| counter(client, name));
+        assert!(world.http("POST", "/pipeline", &[], body.as_bytes()).body.starts_with(':'));
+        ["units", "transactions"].map(|name| counter(client, name)) != before
+    };
+    assert!(forms_unit(&mut client));
+    assert_eq!(client.call("CONFIG SET closed-for@0 import:1"), "OK");
+    assert!(!forms_unit(&mut client));
+}
+
+#[test]
 fn a_pipeline_across_shards_is_one_unit() {
     let (_world, mut client) = start();
     let [a, b, c] = [0, 1, 2].map(key);
