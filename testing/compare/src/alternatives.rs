@@ -28,6 +28,7 @@ mod replicated_writes;
 mod replication;
 mod results;
 mod transactions;
+pub(crate) mod wide;
 mod workload;
 
 use std::ffi::OsStr;
@@ -62,6 +63,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Comparison {
+    /// The default: the CPU time of every command, of HTTP, and of imports and backups, against
+    /// Valkey and Kvrocks, with the worst ratio first; takes about five minutes
+    Wide(wide::WideBenchmark),
     /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
     /// without a proxy; a full run takes about 45 minutes
     Path(path::EndToEndBenchmark),
@@ -108,6 +112,9 @@ pub(crate) enum Comparison {
     /// What --keys items of each kind of data take in disk space, memory and disk requests, or in
     /// traffic between replicas; requires root and cgroup v1
     Footprint(large::FootprintBenchmark),
+    /// The bytes that each kind of data takes in the tables, and that an update writes: one shard
+    /// of ringkv against Kvrocks, with up to --keys items; requires root
+    Bytes(large::BytesBenchmark),
     /// Reads and writes of --keys sessions in compressed tables: one shard of ringkv against
     /// Kvrocks, each under a memory limit; requires root
     Compressed(large::CompressedBenchmark),
@@ -175,20 +182,24 @@ pub(crate) struct Report {
 fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
+        Comparison::Wide(_) => wide::PROGRAMS.to_vec(),
         Comparison::Order(_) => order::PROGRAMS.to_vec(),
         Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
         Comparison::Large(_)
         | Comparison::LargeCluster(_)
         | Comparison::Footprint(_)
+        | Comparison::Bytes(_)
         | Comparison::Compressed(_) => large::PROGRAMS.to_vec(),
         _ => PROGRAMS.to_vec(),
     };
     packages::ensure_installed(&required, options.install)?;
     let needs_kvrocks = match comparison {
-        Comparison::Collections(_)
+        Comparison::Wide(_)
+        | Comparison::Collections(_)
         | Comparison::Json(_)
         | Comparison::Cached(_)
         | Comparison::Disk(_)
+        | Comparison::Bytes(_)
         | Comparison::Compressed(_) => true,
         Comparison::Large(large) => !large.alone,
         _ => false,
@@ -201,7 +212,8 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
     }
     if matches!(
         comparison,
-        Comparison::Tls(_)
+        Comparison::Wide(_)
+            | Comparison::Tls(_)
             | Comparison::Cached(_)
             | Comparison::Eviction(_)
             | Comparison::Recovery(_)
@@ -246,6 +258,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     let setup = Setup { program: &program, directory: directory.path(), keys };
     let mut report = Report::default();
     let result = match comparison {
+        Comparison::Wide(wide) => wide.run(&setup, &mut report),
         Comparison::Path(path) => path.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
         Comparison::Transactions(transactions) => {
@@ -266,6 +279,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Large(large) => large.run(&setup, &mut report),
         Comparison::LargeCluster(large) => large.run(&setup, &mut report),
         Comparison::Footprint(footprint) => footprint.run(&setup, &mut report),
+        Comparison::Bytes(bytes) => bytes.run(&setup, &mut report),
         Comparison::Compressed(compressed) => compressed.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };

@@ -112,6 +112,10 @@ impl LocalCluster {
         }
     }
 
+    pub(crate) fn http_port(&self) -> u16 {
+        self.process.http
+    }
+
     pub(crate) fn testbed(&self) -> anyhow::Result<&Testbed> {
         self.testbed.as_ref().context("the cluster has no profile")
     }

@@ -20,7 +20,8 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::{Args, Parser, Subcommand};
 
-/// Benchmark ringkv on this machine, alone or against similar systems.
+/// Benchmark ringkv on this machine, alone or against similar systems. Without a command, it runs
+/// `wide`.
 ///
 /// Absolute numbers vary between machines, so compare the ratios. All systems stay up and are
 /// measured in turn. Missed goals are listed at the end, but do not fail the command.
@@ -32,7 +33,7 @@ use clap::{Args, Parser, Subcommand};
 #[command(bin_name = "cargo xtask bench")]
 struct Cli {
     #[command(subcommand)]
-    benchmark: Benchmark,
+    benchmark: Option<Benchmark>,
     #[command(flatten)]
     options: GlobalOptions,
 }
@@ -86,6 +87,8 @@ fn main() -> ExitCode {
 }
 
 fn run(Cli { benchmark, options: global }: &Cli) -> anyhow::Result<()> {
+    let wide = Benchmark::Comparison(alternatives::Comparison::Wide(Default::default()));
+    let benchmark = benchmark.as_ref().unwrap_or(&wide);
     ensure!(
         global.disk_writes.is_none() || matches!(benchmark, Benchmark::Comparison(_)),
         "--disk-writes does not apply to this benchmark; omit it"

@@ -2,7 +2,8 @@
 
 mod proc_files;
 
-use std::ffi::OsStr;
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -151,6 +152,32 @@ pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
 /// Returns the total CPU time of the processes in seconds. Fails if any of them has exited.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().map(|pid| Ok(stat_of(*pid)?.cpu_seconds)).sum()
+}
+
+/// The CPU time of a process in nanoseconds, where [`cpu_seconds`] has steps of 10 ms. It lacks
+/// what a thread has used between the last reading and its end.
+pub(crate) struct CpuClock {
+    pid: u32,
+    thread_ns: HashMap<OsString, u64>,
+}
+
+impl CpuClock {
+    pub(crate) fn of(pid: u32) -> Self {
+        Self { pid, thread_ns: HashMap::new() }
+    }
+
+    /// Returns the CPU time so far in seconds.
+    pub(crate) fn seconds(&mut self) -> anyhow::Result<f64> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
+        for thread in threads.with_context(|| format!("process {} has exited", self.pid))?.flatten()
+        {
+            let text = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+            let used_ns = text.split(' ').next().and_then(|it| it.parse().ok());
+            self.thread_ns.extend(used_ns.map(|used_ns| (thread.file_name(), used_ns)));
+        }
+        ensure!(!self.thread_ns.is_empty(), "the kernel lacks /proc/PID/schedstat");
+        Ok(self.thread_ns.values().sum::<u64>() as f64 / 1e9)
+    }
 }
 
 /// Returns the total CPU time of all reaped child processes in seconds.

@@ -1,6 +1,7 @@
 //! Shell. The benchmark of a large shard's life: one shard of ringkv, and Kvrocks, as a session
 //! store on a cloud disk. The servers run one after the other, because they share the real disk.
 
+mod bytes;
 mod clients;
 mod cluster;
 mod compressed;
@@ -22,6 +23,7 @@ use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::processes::{command, output_of};
 use crate::redis_client::{Connection, protocol};
+pub(super) use bytes::BytesBenchmark;
 use clients::{SESSION_BYTES, prepare_probe, scan, send, session_key, set, set_session};
 pub(super) use cluster::LargeClusterBenchmark;
 pub(super) use compressed::CompressedBenchmark;
@@ -39,8 +41,6 @@ pub(super) const PROGRAMS: [(&str, &str); 5] = [
 ];
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 const DAY_MS: u64 = 86_400_000;
-/// The scrubber starts later than this.
-const RESTART_TIME: Duration = Duration::from_secs(20);
 const TRICKLE_RATE: u64 = 50;
 const N_SMALL_KEYS: u64 = 100_000;
 const N_COLD_READS: u64 = 20_000;
@@ -55,6 +55,9 @@ pub(crate) struct LargeBenchmark {
     /// The memory limit of each server, which includes its page cache
     #[arg(long, value_name = "MIB", default_value_t = 512)]
     memory_mib: u64,
+    /// How long the server is watched after a restart; the scrubber starts later than the default
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    restart_seconds: u64,
     /// Duration of the idle phase, and of that with a trickle of writes
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     seconds: u64,
@@ -84,7 +87,7 @@ impl LargeBenchmark {
                         Server::new(*product, program, directory.path(), *gib, self.memory_mib)?;
                     let n_keys = bytes_of(*gib) / SESSION_BYTES;
                     let mut life = Life { server, n_keys, costs: &mut costs };
-                    life.load_and_restart()?;
+                    report.figures.extend(life.load_and_restart(self.restart_seconds)?);
                     life.light_phases(self.seconds)?;
                     if !self.no_scans {
                         life.scans(setup.program, directory.path())?;
@@ -129,15 +132,26 @@ impl Life<'_> {
         self.costs.push(cost);
     }
 
-    fn load_and_restart(&mut self) -> anyhow::Result<()> {
+    /// Returns the share of the data that is read after the restart.
+    fn load_and_restart(&mut self, seconds: u64) -> anyhow::Result<[Figure; 2]> {
         let n_keys = self.n_keys;
         prepare_probe(self.server.port())?;
         self.measure(Phase::Load, |server| {
             send(server.port(), 0..n_keys, None, |number| set_session(number, DAY_MS))
         })?;
-        let cost = self.server.measure_restart(RESTART_TIME)?;
+        let read_before = self.server.disk.counts()?.read_bytes;
+        let cost = self.server.measure_restart(Duration::from_secs(seconds))?;
+        let read_bytes = self.server.disk.counts()?.read_bytes - read_before;
         self.record(cost);
-        self.server.settle()
+        self.server.settle()?;
+        let Cost { server, gib, disk, used_bytes, .. } = cost;
+        Ok([("", read_bytes), (", without the scrubber", disk.read_bytes)].map(
+            |(note, n_bytes)| {
+                let label =
+                    format!("{server}, {gib} GiB: share read in {seconds} s after a start{note}");
+                Figure::new(label, n_bytes / used_bytes, Goal::Informational)
+            },
+        ))
     }
 
     /// The phases whose cost must not depend on the amount of data.

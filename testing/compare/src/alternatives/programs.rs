@@ -8,6 +8,7 @@ use stages::conda::{self, Environment};
 use testkit::free_port;
 
 use super::workload::Durability;
+use crate::local_cluster::LocalCluster;
 use crate::processes::Process;
 use crate::redis_client::is_responding;
 
@@ -20,6 +21,36 @@ pub(crate) struct Server {
     pub(crate) process: Process,
     /// The client port.
     pub(crate) port: u16,
+}
+
+/// ringkv in one process, or another server.
+pub(crate) enum Running {
+    Ringkv(Box<LocalCluster>),
+    Peer(Server),
+}
+
+impl Running {
+    pub(crate) fn port(&self) -> u16 {
+        match self {
+            Self::Ringkv(cluster) => cluster.port,
+            Self::Peer(server) => server.port,
+        }
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        match self {
+            Self::Ringkv(cluster) => cluster.supervisor(),
+            Self::Peer(server) => server.process.id(),
+        }
+    }
+
+    /// The cluster, if this is ringkv.
+    pub(crate) fn cluster(&self) -> Option<&LocalCluster> {
+        match self {
+            Self::Ringkv(cluster) => Some(cluster),
+            Self::Peer(_) => None,
+        }
+    }
 }
 
 /// Returns the PIDs of `servers`.

@@ -27,7 +27,7 @@ impl Phase {
     const fn name(self) -> &'static str {
         match self {
             Self::Load => "load, until idle",
-            Self::Restart => "restart, and the next 20 s",
+            Self::Restart => "restart, and the time after it",
             Self::Idle => "idle",
             Self::Trickle => "50 SETs a second",
             Self::SmallKeysExpire => "100,000 small keys expire",

@@ -17,7 +17,7 @@ use crate::local_cluster::LocalCluster;
 use crate::table::{markdown, number};
 
 /// A replica's share in `examples/production.yaml`.
-const MEMORY_MIB: u64 = 512;
+pub(super) const MEMORY_MIB: u64 = 512;
 /// So few reads rarely share a block. As many precede them, which load the indexes.
 const N_COLD_READS: u64 = 300;
 /// The size of the replicated data set, and the number of updates that are sent to it one by one.

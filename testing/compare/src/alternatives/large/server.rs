@@ -17,7 +17,7 @@ use super::costs::{Cost, Phase};
 use super::disk::{CloudDisk, DiskCounts};
 use crate::alternatives::larger_than_memory::KVROCKS_SETTINGS;
 use crate::alternatives::larger_than_memory::limits::wrap;
-use crate::alternatives::programs::{self, kvrocks};
+use crate::alternatives::programs::{Running, kvrocks};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, cpu_seconds, output_of};
 
@@ -35,11 +35,6 @@ const TRAILER_BYTES: f64 = 16.0 * 1024.0;
 pub(super) enum Product {
     Ringkv,
     Kvrocks,
-}
-
-enum Running {
-    Ringkv(Box<LocalCluster>),
-    Kvrocks(programs::Server),
 }
 
 /// The fields are dropped in this order.
@@ -85,34 +80,23 @@ impl Server {
             Product::Kvrocks => {
                 let cache_mib = self.memory_mib / 4;
                 let settings = format!("{KVROCKS_SETTINGS} --rocksdb.block_cache_size {cache_mib}");
-                Running::Kvrocks(kvrocks(launcher, &disk.mount, &settings)?)
+                Running::Peer(kvrocks(launcher, &disk.mount, &settings)?)
             }
         });
         Ok(())
     }
 
     pub(super) fn port(&self) -> u16 {
-        match &self.running {
-            Some(Running::Ringkv(cluster)) => cluster.port,
-            Some(Running::Kvrocks(server)) => server.port,
-            None => 0,
-        }
+        self.running.as_ref().map_or(0, Running::port)
     }
 
     fn pid(&self) -> u32 {
-        match &self.running {
-            Some(Running::Ringkv(cluster)) => cluster.supervisor(),
-            Some(Running::Kvrocks(server)) => server.process.id(),
-            None => 0,
-        }
+        self.running.as_ref().map_or(0, Running::pid)
     }
 
     /// The cluster, if this is ringkv.
     pub(super) fn cluster(&self) -> Option<&LocalCluster> {
-        match &self.running {
-            Some(Running::Ringkv(cluster)) => Some(cluster),
-            _ => None,
-        }
+        self.running.as_ref()?.cluster()
     }
 
     /// The disk's counters, without the reads of the scrubber.
