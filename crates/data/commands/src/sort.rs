@@ -1,6 +1,7 @@
 //! Pure. SORT and SORT_RO. ALPHA compares bytes, as Redis does in the C locale.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use bytes::Bytes;
 use resp::commands::Id;
@@ -56,6 +57,14 @@ impl<'a> Options<'a> {
         }
         Ok(options)
     }
+
+    /// The ranks that LIMIT selects among `len` elements in ascending order.
+    fn selected(&self, len: u64) -> Range<u64> {
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let start = u64::try_from(offset).unwrap_or(0).min(len);
+        let end = start.saturating_add(u64::try_from(count).unwrap_or(u64::MAX)).min(len);
+        if self.is_descending { len - end..len - start } else { start..end }
+    }
 }
 
 /// What an element is ordered by. The weights of one command all have the same variant.
@@ -71,22 +80,10 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     if patterns.any(|pattern| pattern.contains(&b'*')) && ctx.resolve_key.is_none() {
         return Err(CommandError::limit(NOT_COLOCATED));
     }
-    let (kind, mut elements) = read_elements(ctx)?;
-    if options.keeps_order && kind == Kind::Set {
-        // A set has no order to keep. Redis sorts it, where the result has to be repeatable.
-        options = Options { by: None, keeps_order: false, is_alpha: true, ..options };
-    }
-    if !options.keeps_order {
-        elements = sort(ctx, &options, elements)?;
-    }
+    let mut selected = select(ctx, &mut options)?;
     if options.is_descending {
-        elements.reverse();
+        selected.reverse();
     }
-    let (offset, count) = options.limit.unwrap_or((0, -1));
-    let selected = elements
-        .into_iter()
-        .skip(usize::try_from(offset).unwrap_or(0))
-        .take(usize::try_from(count).unwrap_or(usize::MAX));
     let mut values = Vec::new();
     for element in selected {
         for pattern in &options.gets {
@@ -101,20 +98,31 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::Array(values.into_iter().map(Reply::value).collect()))
 }
 
-/// Reads the command's first key in its own order. A missing key is an empty list.
-fn read_elements(ctx: &mut Context<'_>) -> Result<(Kind, Vec<Bytes>), CommandError> {
-    let Some(entry) = ctx.entry()? else { return Ok((Kind::List, Vec::new())) };
+/// Returns the elements that LIMIT selects, in ascending order. A missing key has none.
+fn select(ctx: &mut Context<'_>, options: &mut Options<'_>) -> Result<Vec<Bytes>, CommandError> {
+    let Some(entry) = ctx.entry()? else { return Ok(Vec::new()) };
     if !matches!(entry.kind, Kind::List | Kind::Set | Kind::SortedSet) {
         return Err(CommandError::WrongType);
     }
-    let (source, all, forward) =
-        (Collection::of(ctx.key, &entry)?, 0..u64::MAX, Direction::Forward);
+    if options.keeps_order && entry.kind == Kind::Set {
+        // A set has no order to keep. Redis sorts it, where the result has to be repeatable.
+        (options.by, options.keeps_order, options.is_alpha) = (None, false, true);
+    }
+    let source = Collection::of(ctx.key, &entry)?;
+    let len = if entry.kind == Kind::SortedSet { n_members(&source) } else { source.len() };
+    let selected = options.selected(len);
+    let ranks = if options.keeps_order { selected.clone() } else { 0..len };
+    let forward = Direction::Forward;
     let elements = match entry.kind {
-        Kind::List => source.read(ctx, all, forward, |_, element| Ok(element)),
-        Kind::Set => source.read(ctx, all, forward, |key, _| Ok(member_of(&[], &key)?)),
-        _ => sorted_set::read(&source, ctx, 0..n_members(&source), forward, |member| member.name),
-    };
-    Ok((entry.kind, elements?))
+        Kind::List => source.read(ctx, ranks, forward, |_, element| Ok(element)),
+        Kind::Set => source.read(ctx, ranks, forward, |key, _| Ok(member_of(&[], &key)?)),
+        _ => sorted_set::read(&source, ctx, ranks, forward, |member| member.name),
+    }?;
+    if options.keeps_order {
+        return Ok(elements);
+    }
+    let sorted = sort(ctx, options, elements)?.into_iter();
+    Ok(sorted.take(selected.end as usize).skip(selected.start as usize).collect())
 }
 
 /// Sorts in ascending order. Elements of equal weight are ordered by their bytes.

@@ -21,3 +21,31 @@ fn the_rank_of_a_search_must_have_a_negation() {
     let refusal = fixture.call(&format!("LPOS l a RANK {}", i64::MIN));
     assert!(refusal.starts_with("ERR value is out of range"), "{refusal}");
 }
+
+#[test]
+fn a_sort_that_keeps_the_order_reads_only_what_its_limit_selects() {
+    for len in [1_000, 10_000] {
+        let mut fixture = super::Fixture::at(1_000_000);
+        fixture.call(&format!("RPUSH l{}", String::from_iter((0..len).map(|n| format!(" {n}")))));
+        fixture
+            .call(&format!("ZADD z{}", String::from_iter((0..len).map(|n| format!(" {n} {n}")))));
+        for (options, expected) in [
+            ("LIMIT 500 2", vec![500, 501]),
+            ("DESC LIMIT 1 2", vec![len - 2, len - 3]),
+            ("LIMIT -5 1", vec![0]),
+            (&format!("LIMIT {} -1", len - 1), vec![len - 1]),
+            (&format!("DESC LIMIT {} 5", len - 2), vec![1, 0]),
+            (&format!("DESC LIMIT {} 5", len + 1), vec![]),
+            ("LIMIT 7 0", vec![]),
+        ] {
+            let expected = format!("{:?}", Vec::from_iter(expected.iter().map(i32::to_string)));
+            for key in ["l", "z"] {
+                assert_eq!(fixture.call(&format!("SORT {key} {options}")), expected, "{options}");
+                let line = format!("SORT {key} BY nosort {options}");
+                assert_eq!(fixture.call_cold(&line), expected, "{line}");
+                let n_records = fixture.engine.faults().cached_keys.take().unwrap().len();
+                assert!(n_records <= 4, "{line}: {n_records} records with {len} elements");
+            }
+        }
+    }
+}
