@@ -158,9 +158,7 @@ impl Group {
         delivery: &Delivery,
     ) -> Result<(), CommandError> {
         let owned = |consumer: &[u8]| self.consumer(consumer).pending().id(id);
-        let (key, value) = (self.prefix.pending().id(id), delivery.encode());
-        // Long names, written for each of many entries, would otherwise be bounded by nothing.
-        ctx.work.read(0, 2 * (key.len() + value.len()))?;
+        let (key, value) = self.encode(ctx, id, delivery)?;
         if let Some(previous) = stream.tree.insert(ctx, &key, &value)? {
             let previous = Delivery::decode(&previous)?;
             if previous.consumer == delivery.consumer {
@@ -169,6 +167,55 @@ impl Group {
             stream.tree.remove(ctx, &owned(&previous.consumer))?;
         }
         stream.tree.insert(ctx, &owned(&delivery.consumer), &[]).map(drop)
+    }
+
+    /// Like [`Self::deliver`] for ascending IDs, with one update for each leaf if none is pending.
+    pub(super) fn deliver_all(
+        &self,
+        ctx: &mut Context<'_>,
+        stream: &mut Stream,
+        ids: &[StreamId],
+        delivery: &Delivery,
+    ) -> Result<(), CommandError> {
+        // Finding out whether any is pending costs as much as delivering one.
+        let are_new = match *ids {
+            [first, _, .., last] => {
+                stream.ranks_of(ctx, &self.prefix.pending(), &(first..=last))?.is_empty()
+            }
+            _ => false,
+        };
+        if !are_new {
+            return ids.iter().try_for_each(|id| self.deliver(ctx, stream, *id, delivery));
+        }
+        self.record(ctx, stream, ids.iter().map(|id| (*id, delivery)))?;
+        let owned = self.consumer(&delivery.consumer).pending();
+        let keys = Vec::from_iter(ids.iter().map(|id| owned.id(*id)));
+        stream.tree.insert_sorted(ctx, keys.iter().map(|key| (&key[..], &[][..])))
+    }
+
+    /// Stores the states of pending entries with ascending IDs. It does not change their owners.
+    pub(super) fn record<'d>(
+        &self,
+        ctx: &mut Context<'_>,
+        stream: &mut Stream,
+        deliveries: impl Iterator<Item = (StreamId, &'d Delivery)>,
+    ) -> Result<(), CommandError> {
+        let encoded = deliveries.map(|(id, delivery)| self.encode(ctx, id, delivery));
+        let encoded = encoded.collect::<Result<Vec<_>, _>>()?;
+        stream.tree.insert_sorted(ctx, encoded.iter().map(|(key, value)| (&key[..], &value[..])))
+    }
+
+    /// Returns the key and the value of a pending entry.
+    fn encode(
+        &self,
+        ctx: &mut Context<'_>,
+        id: StreamId,
+        delivery: &Delivery,
+    ) -> Result<(Vec<u8>, Vec<u8>), CommandError> {
+        let (key, value) = (self.prefix.pending().id(id), delivery.encode());
+        // Long names, written for each of many entries, would otherwise be bounded by nothing.
+        ctx.work.read(0, 2 * (key.len() + value.len()))?;
+        Ok((key, value))
     }
 
     /// Removes an entry from the pending ones, and returns whether it was among them.

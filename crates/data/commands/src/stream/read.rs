@@ -131,9 +131,8 @@ impl<'a> Request<'a> {
         let time_ms = ctx.keyspace.now_ms();
         let delivery = Delivery { time_ms, count: 1, consumer: consumer.clone() };
         if self.needs_ack {
-            for (id, _) in &entries {
-                group.deliver(ctx, stream, *id, &delivery)?;
-            }
+            let ids = Vec::from_iter(entries.iter().map(|(id, _)| *id));
+            group.deliver_all(ctx, stream, &ids, &delivery)?;
         }
         group.set_progress(ctx, stream, progress)?;
         Ok(entries)
@@ -151,6 +150,7 @@ impl<'a> Request<'a> {
     ) -> Result<Vec<Reply>, CommandError> {
         group.touch(ctx, stream, consumer, Contact::Other)?;
         let (ids, mut replies) = (first..=StreamId::MAX, Vec::new());
+        let mut deliveries = Vec::new();
         let count = self.count.min(batch.max_entries());
         for (id, mut delivery) in group.deliveries(ctx, stream, Some(consumer), &ids, count)? {
             let fields = stream.entry(ctx, id)?;
@@ -164,9 +164,10 @@ impl<'a> Request<'a> {
             };
             delivery.time_ms = ctx.keyspace.now_ms();
             delivery.count = delivery.count.saturating_add(1);
-            group.deliver(ctx, stream, id, &delivery)?;
+            deliveries.push((id, delivery));
             replies.push(entry_reply(ctx, id, &fields)?);
         }
+        group.record(ctx, stream, deliveries.iter().map(|(id, delivery)| (*id, delivery)))?;
         Ok(replies)
     }
 }

@@ -307,3 +307,17 @@ fn consumers_are_counted_and_listed_whatever_they_own() {
         }
     }
 }
+
+#[test]
+fn a_long_delivery_has_one_owner_whether_or_not_its_entries_were_pending() {
+    let mut fixture = with_consumers(&[300, 300]);
+    let owners = |fixture: &mut Fixture| fixture.call_cold("XPENDING s g");
+    assert!(owners(&mut fixture).contains(r#"[["c0000", "300"], ["c0001", "300"]]"#));
+    fixture.call_cold("XREADGROUP GROUP g c0000 COUNT 299 STREAMS s 0");
+    let expected = r#"[["0-599", "c0000", 0, 2], ["0-600", "c0000", 0, 1]]"#;
+    assert_eq!(fixture.call_cold("XPENDING s g 0-599 + 5"), expected);
+    assert_eq!(fixture.call_cold("XACK s g 0-1 0-500"), "2");
+    assert_eq!(fixture.call_cold("XGROUP SETID s g 0"), "OK");
+    fixture.call_cold("XREADGROUP GROUP g new COUNT 500 STREAMS s >");
+    assert!(owners(&mut fixture).contains(r#"[["c0000", "100"], ["new", "500"]]"#));
+}
