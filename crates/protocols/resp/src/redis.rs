@@ -59,6 +59,7 @@ pub use functions::{
     Catalog, Function, FunctionReference, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES,
     NO_SUCH_FUNCTION, SCRIPT_FLAGS, is_function_call,
 };
+pub use info::lists_command_stats;
 pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, Origin, PasswordCheck, User};
 pub use markers::{

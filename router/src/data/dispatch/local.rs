@@ -8,7 +8,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
     CommandResult, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted, execute_server_command,
-    time_reply,
+    lists_command_stats, time_reply,
 };
 
 use super::DispatchContext;
@@ -129,7 +129,7 @@ impl ClientState {
                 metrics.reset_statistics();
                 Ok(Reply::Ok)
             }
-            Id::Config | Id::Info => {
+            Id::Info if lists_command_stats(command) => {
                 let server_info = ServerInfo {
                     command_stats: metrics.command_stats(),
                     ..ctx.worker.server_info(self.session.database())
@@ -137,7 +137,8 @@ impl ClientState {
                 execute_server_command(spec.id, command, &server_info)
             }
             Id::Latency => {
-                metrics.latency_monitor.lock().execute(command, &metrics.command_stats())
+                let stats = command.arg_is(1, "HISTOGRAM").then(|| metrics.command_stats());
+                metrics.latency_monitor.lock().execute(command, &stats.unwrap_or_default())
             }
             // Dapr must not get as far as its probe before the restore has set `json-documents`.
             Id::Ping if self.thread.is_restoring.get() && self.connection.is_stream() => {

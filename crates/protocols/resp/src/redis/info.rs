@@ -29,16 +29,29 @@ const SECTIONS: [&str; 13] = [
     "Keyspace",
 ];
 
-pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
+/// The sections that list [`ServerInfo::command_stats`]. They are not among the default ones.
+const COMMAND_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
+
+/// Whether this INFO lists the statistics of commands, which are costly to gather.
+pub fn lists_command_stats(command: &Command) -> bool {
+    COMMAND_SECTIONS.iter().any(|section| requests(command, section))
+}
+
+fn requests(command: &Command, section: &str) -> bool {
     let asks_for = |name: &str| command.args().skip(1).any(|word| is_keyword(word, name));
-    let asks_for_all = asks_for("all") || asks_for("everything");
     let asks_for_default = command.len() == 1 || asks_for("default");
-    let is_requested = |section: &&str| {
-        let is_default = !matches!(*section, "Commandstats" | "Latencystats");
-        let is_present = *section != "Modules" || server_info.has_documents;
-        is_present && (asks_for_all || (asks_for_default && is_default) || asks_for(section))
+    (asks_for_default && !COMMAND_SECTIONS.contains(&section))
+        || ["all", "everything", section].into_iter().any(asks_for)
+}
+
+pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
+    let is_requested = |section: &str| {
+        (section != "Modules" || server_info.has_documents) && requests(command, section)
     };
-    let common = [measured_lines(server_info), process_lines(server_info)].concat();
+    let mut common = measured_lines(server_info);
+    if is_requested("Memory") || is_requested("CPU") {
+        common.extend(process_lines(server_info));
+    }
     let mut text = String::new();
     for section in SECTIONS.iter().filter(|section| is_requested(section)) {
         let gap = if text.is_empty() { "" } else { "\r\n" };

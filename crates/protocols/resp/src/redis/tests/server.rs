@@ -48,6 +48,16 @@ fn info(line: &str) -> String {
 }
 
 #[test]
+fn statistics_of_commands_are_gathered_only_for_the_sections_that_list_them() {
+    for sections in ["", " default", " keyspace", " all", " cpu commandstats", " LatencyStats"] {
+        let line = format!("INFO{sections}");
+        let is_listed =
+            ["# Commandstats", "# Latencystats"].iter().any(|it| info(&line).contains(it));
+        assert_eq!(crate::redis::lists_command_stats(&command(&line)), is_listed, "{line}");
+    }
+}
+
+#[test]
 fn info_has_sections() {
     let all = info("INFO");
     for line in ["# Server\r\n", "\r\n\r\n# Clients\r\n", "\r\ntcp_port:6379\r\n"] {
