@@ -154,29 +154,51 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().map(|pid| Ok(stat_of(*pid)?.cpu_seconds)).sum()
 }
 
-/// The CPU time of a process in nanoseconds, where [`cpu_seconds`] has steps of 10 ms. It lacks
-/// what a thread has used between the last reading and its end.
+/// The CPU time of a process in nanoseconds, where [`cpu_seconds`] has steps of 10 ms. Only what a
+/// thread has used between the last reading and its end is counted in such steps.
 pub(crate) struct CpuClock {
     pid: u32,
     thread_ns: HashMap<OsString, u64>,
+    unseen_seconds: f64,
 }
 
 impl CpuClock {
     pub(crate) fn of(pid: u32) -> Self {
-        Self { pid, thread_ns: HashMap::new() }
+        Self { pid, thread_ns: HashMap::new(), unseen_seconds: 0.0 }
+    }
+
+    /// Whether a thread is running, or waits for a CPU or a disk.
+    pub(crate) fn has_work(&self) -> anyhow::Result<bool> {
+        let is_busy = |(_, text): (_, String)| {
+            text.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['R', 'D']))
+        };
+        Ok(self.read_threads("stat")?.any(is_busy))
+    }
+
+    /// Reads a file of each thread, and returns it with the thread's ID.
+    fn read_threads(
+        &self,
+        name: &'static str,
+    ) -> anyhow::Result<impl Iterator<Item = (OsString, String)> + use<>> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
+        let threads =
+            threads.with_context(|| format!("process {} has exited", self.pid))?.flatten();
+        Ok(threads.filter_map(move |it| {
+            Some((it.file_name(), fs::read_to_string(it.path().join(name)).ok()?))
+        }))
     }
 
     /// Returns the CPU time so far in seconds.
     pub(crate) fn seconds(&mut self) -> anyhow::Result<f64> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
-        for thread in threads.with_context(|| format!("process {} has exited", self.pid))?.flatten()
-        {
-            let text = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
-            let used_ns = text.split(' ').next().and_then(|it| it.parse().ok());
-            self.thread_ns.extend(used_ns.map(|used_ns| (thread.file_name(), used_ns)));
-        }
+        // This is rounded down and read first, so it exceeds the sum only by unseen time.
+        let total_seconds = cpu_seconds(&[self.pid])?;
+        let used =
+            |(id, text): (_, String)| Some((id, text.split(' ').next()?.parse::<u64>().ok()?));
+        self.thread_ns.extend(self.read_threads("schedstat")?.filter_map(used));
         ensure!(!self.thread_ns.is_empty(), "the kernel lacks /proc/PID/schedstat");
-        Ok(self.thread_ns.values().sum::<u64>() as f64 / 1e9)
+        let seen_seconds = self.thread_ns.values().sum::<u64>() as f64 / 1e9;
+        self.unseen_seconds = self.unseen_seconds.max(total_seconds - seen_seconds);
+        Ok(seen_seconds + self.unseen_seconds)
     }
 }
 

@@ -113,7 +113,6 @@ impl Run<'_> {
             Server::kvrocks(directory, Cache::Default)?,
         ];
         eprintln!("loading the data");
-        let mut is_settled = false;
         for line in &lines[..=last] {
             match line {
                 Line::Word(name, text) => {
@@ -139,14 +138,8 @@ impl Run<'_> {
                     let mut kvrocks = Server::kvrocks(directory, Cache::Small)?;
                     [ringkv.words, kvrocks.words] = words;
                     servers = [ringkv, valkey, kvrocks];
-                    is_settled = false;
                 }
-                Line::Case(case) => {
-                    if !std::mem::replace(&mut is_settled, true) {
-                        servers.iter_mut().try_for_each(|server| server.settle().map(drop))?;
-                    }
-                    self.case(&mut servers, case)?;
-                }
+                Line::Case(case) => self.case(&mut servers, case)?,
                 Line::Untimed(_) | Line::Files(_) => {}
             }
         }

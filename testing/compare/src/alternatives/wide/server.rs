@@ -14,7 +14,7 @@ use crate::processes::CpuClock;
 
 const N_ROUNDS: usize = 3;
 const ROUND_TIME: Duration = Duration::from_millis(25);
-/// A server is quiet if it uses less than a twentieth of a core for this long.
+/// A server is quiet if it uses less than a twentieth of a core for this long, and has no work left.
 const QUIET_TIME: Duration = Duration::from_millis(10);
 /// How long the background work of a round, and of a load, is waited for.
 const ROUND_PATIENCE: Duration = Duration::from_millis(200);
@@ -77,7 +77,8 @@ impl Server {
         let mut clients = Clients::new(case, main, http_port)?;
         clients.prepare()?;
         clients.step()?;
-        let mut before = seconds_when_quiet(&mut self.clock, ROUND_PATIENCE)?;
+        // The case before may have left a compaction behind.
+        let mut before = seconds_when_quiet(&mut self.clock, LOAD_PATIENCE)?;
         let mut rounds = [0.0; N_ROUNDS];
         for round in &mut rounds {
             let is_prepared = clients.prepare()?;
@@ -104,7 +105,8 @@ fn seconds_when_quiet(clock: &mut CpuClock, patience: Duration) -> anyhow::Resul
     loop {
         sleep(QUIET_TIME);
         let now = clock.seconds()?;
-        if now - before < QUIET_TIME.as_secs_f64() / 20.0 || started.elapsed() > patience {
+        let is_quiet = now - before < QUIET_TIME.as_secs_f64() / 20.0 && !clock.has_work()?;
+        if is_quiet || started.elapsed() > patience {
             return Ok(now);
         }
         before = now;

@@ -82,7 +82,7 @@ impl Case<'_> {
         commands(&text).map(|words| Command::new(&words)).collect()
     }
 
-    /// Whether a repetition names exactly one key, and a single client sends it.
+    /// Whether a repetition names exactly one key, does no other work, and a single client sends it.
     pub(super) fn has_one_key(&self) -> bool {
         let commands = self.timed_commands();
         let keys = commands.iter().flat_map(|command| {
@@ -91,7 +91,11 @@ impl Case<'_> {
         });
         let is_alone =
             !matches!(self.work, Work::Connect | Work::Listening(..) | Work::Blocked(..));
-        is_alone && BTreeSet::from_iter(keys).len() == 1
+        let is_keyless = |command: &Command| {
+            lookup(command.name())
+                .is_some_and(|it| !matches!(it.kind, Kind::Read | Kind::Write | Kind::Connection))
+        };
+        is_alone && !commands.iter().any(is_keyless) && BTreeSet::from_iter(keys).len() == 1
     }
 }
 
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_case_come_from_the_command_table() {
-        let text = "1 | SET a b; GET a\n1 | XINFO GROUPS s\n1 | MGET 2*(k@)\n1 | PING";
+        let text = "1 | SET a b; GET a\n1 | XINFO GROUPS s\n1 | MGET 2*(k@)\n1 | GET a; DBSIZE";
         let has_one_key = Vec::from_iter(cases(parse(text).unwrap()).map(|it| it.has_one_key()));
         assert_eq!(has_one_key, [true, true, false, false]);
     }
