@@ -140,6 +140,8 @@ pub(crate) fn assemble(
     registry.register_collector(Box::new(usage));
     registry.register_collector(Box::new(config.memory.clone()));
     opened.store.charge_memtables_to(&config.memory.shared);
+    let clients = Arc::clone(&metrics);
+    opened.store.pacer().watch_clients(move || clients.total_commands());
     if let Some(replica) = &opened.replica {
         replica.metrics.register(&mut registry);
     }

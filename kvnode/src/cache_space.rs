@@ -95,7 +95,7 @@ impl CacheSpace {
                     && self.is_prune_due(n_writes - n_pruned)
             {
                 n_pruned = n_writes;
-                prune(Pruner::new(self.store.clone()), 0, &drain).await;
+                prune(Pruner::new(self.store.clone()), None, &drain).await;
                 rested_at = Instant::now() + started.elapsed();
             }
         }

@@ -26,13 +26,16 @@ use shard_api::view::Stored;
 use shard_api::{CollectionSize, LargeKey, MAX_PROFILE_WAIT, Profile};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;
-use store::{Flushes, HybridClock, LazyRecord, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError};
+use store::{
+    Flushes, HybridClock, LazyRecord, Load, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError,
+    Task,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::executor::{ControlRequest, ControlSender};
 use crate::metrics::Metrics;
-use budget::{Budget, Credit, Pace};
+use budget::{Credit, load_of};
 use persistence::Persistence;
 use slices::{Recount, Slices, Step};
 
@@ -110,7 +113,6 @@ impl Counting {
                 counter = returned;
                 self.publish(report, &mut published);
             } else {
-                counter.budget.refill(elapsed);
                 counter.credit.refill(elapsed);
             }
             counter.answer(&mut waiting, previous_round);
@@ -166,29 +168,26 @@ struct Report {
 struct Counter {
     store: Store,
     slices: Slices,
-    budget: Budget,
     credit: Credit,
     persistence: Persistence,
     /// The flushes as of the last round.
     flushes: Flushes,
-    /// When the store's budget for background reads allows the next step.
+    /// When the pacer's rate of reads allows the next step.
     paused_until: Instant,
     /// The store's total writes and removals at the start of the last round.
     n_writes: u64,
     n_removals: u64,
     /// Whether the last report holds until the next write or change of ownership.
     is_settled: bool,
-    /// The pace of the last round.
-    pace: Pace,
+    /// The load during the last round.
+    load: Load,
 }
 
 impl Counter {
     fn new(store: Store) -> Self {
-        let (slices, budget) = (Slices::default(), Budget::default());
         Self {
             store,
-            slices,
-            budget,
+            slices: Slices::default(),
             credit: Credit::default(),
             persistence: Persistence::default(),
             flushes: Flushes::default(),
@@ -196,14 +195,14 @@ impl Counter {
             n_writes: 0,
             n_removals: 0,
             is_settled: true,
-            pace: Pace::Quiet,
+            load: Load::Quiet,
         }
     }
 
-    /// Answers the requests that have nothing more to wait for. The pace of the last round reflects
-    /// the load since `previous_round`, so it says nothing to a request that arrived later.
+    /// Answers the requests that have nothing more to wait for. The load of the last round is that
+    /// since `previous_round`, so it says nothing to a request that arrived later.
     fn answer(&self, waiting: &mut Vec<Waiting>, previous_round: Instant) {
-        let is_busy = matches!(self.pace, Pace::Busy | Pace::BusyAndIncomplete);
+        let is_busy = self.load == Load::Busy;
         let is_due = |(request, since): &mut Waiting| {
             !request.is_fresh
                 || !self.slices.has_due_slices()
@@ -234,7 +233,7 @@ impl Counter {
             || self.store.write_counts().total() != self.n_writes
     }
 
-    /// Counts outdated slices for as long as the budget allows, or until `should_stop` is true.
+    /// Counts outdated slices for as long as the pacer allows, or until `should_stop` is true.
     fn count(&mut self, round: &Round, should_stop: impl FnMut() -> bool) -> Report {
         if let Some(owned) = &round.owned {
             if !owned.is_empty()
@@ -253,10 +252,7 @@ impl Counter {
         let n_earlier = mem::replace(&mut self.n_writes, writes.total());
         let n_writes = self.n_writes - n_earlier;
         let n_owned_writes = self.slices.begin_round(|slice| writes.of(slice));
-        let pace =
-            Pace::of(round.elapsed, round.n_commands.max(n_writes), self.slices.is_complete());
-        self.pace = pace;
-        self.budget.refill(round.elapsed);
+        self.load = load_of(round.elapsed, round.n_commands.max(n_writes));
         self.credit.refill(round.elapsed);
         let n_earlier = mem::replace(&mut self.n_removals, writes.removals());
         let n_removals = n_owned_writes.min(self.n_removals - n_earlier);
@@ -284,11 +280,14 @@ impl Counter {
     fn scan_slices(&mut self, now_ms: u64, mut should_stop: impl FnMut() -> bool) {
         let is_first_count = !self.slices.is_complete();
         let is_free = self.scans_for_free();
-        let available = self.budget.available(self.pace);
+        let task = if is_first_count { Task::FirstCount } else { Task::Recount };
         let started = Instant::now();
-        let cpu_before = thread_time();
-        let spent = || thread_time().saturating_sub(cpu_before);
-        while spent() < available
+        let mut charged = thread_time();
+        let mut unpaid_time = || {
+            let before = mem::replace(&mut charged, thread_time());
+            charged.saturating_sub(before)
+        };
+        while self.store.pacer().pause_under(self.load, task, unpaid_time()).is_zero()
             && (is_free || self.credit.is_positive())
             && started.elapsed() < MAX_ROUND_TIME
             && Instant::now() >= self.paused_until
@@ -302,7 +301,7 @@ impl Counter {
                 self.credit.spend(n_bytes);
             }
             let charged_bytes = if is_first_count { n_bytes / FIRST_COUNT_SPEED } else { n_bytes };
-            let pause = self.store.charge_background_read(charged_bytes);
+            let pause = self.store.pacer().pause_after_read(charged_bytes);
             // If every pause ended the round, any other reader would take nearly all of the budget.
             match started.elapsed() + pause < MAX_ROUND_TIME {
                 true => shell::blocking::sleep(pause),
@@ -314,7 +313,6 @@ impl Counter {
             });
             self.slices.end_step(recount, step);
         }
-        self.budget.spend(self.pace, spent());
     }
 }
 

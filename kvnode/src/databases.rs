@@ -6,7 +6,7 @@ use std::time::Duration;
 use commands::collection::Head;
 use ring::{DatabaseSet, PageRange};
 use shell::drain::DrainToken;
-use store::{Flushes, Pass, RecordKey, Reindexing, Store, StoreError};
+use store::{Flushes, Pass, RecordKey, Reindexing, Store, StoreError, Task};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -17,7 +17,7 @@ use crate::store_work;
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after an error. It is long because unreadable data may stay unreadable.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// A step is followed by a pause that is as long as the step, up to this limit.
+/// Limits the pause after a step, which may have waited for a commit.
 const MAX_STEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// The inputs and outputs of a task.
@@ -108,7 +108,8 @@ impl Upkeep {
         let store = self.store.clone();
         let started = Instant::now();
         let result = store_work::run(move || work(&store)).await;
-        self.pause(started.elapsed().min(MAX_STEP_PAUSE)).await?;
+        let pause = self.store.pacer().pause_after(Task::Databases, started.elapsed());
+        self.pause(pause.min(MAX_STEP_PAUSE)).await?;
         if let Err(error) = &result {
             tracing::warn!(%error, "{failure}; retrying");
             self.pause(RETRY_PAUSE).await?;

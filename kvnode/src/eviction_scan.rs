@@ -70,7 +70,7 @@ impl EvictionScan {
                 tokio::time::sleep(BLOCKED_PAUSE).await;
             }
             if can_wait {
-                let pause = self.store.charge_background_read(MAX_STEP_BYTES.min(n_bytes));
+                let pause = self.store.pacer().pause_after_read(MAX_STEP_BYTES.min(n_bytes));
                 if !pause.is_zero() {
                     sleep_unless_draining(&drain, pause).await.then_some(())?;
                 }

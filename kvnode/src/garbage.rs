@@ -12,7 +12,7 @@ use commands::collection::PageExtent;
 use planted::Bug;
 use ring::{PageRange, Point, RangeSet};
 use shell::drain::DrainToken;
-use store::{NOMINATION, Store, StoreError};
+use store::{NOMINATION, Store, StoreError, Task};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -20,9 +20,7 @@ use crate::executor::{Collected, ControlRequest, ControlSender, live_head, previ
 
 /// Number of garbage lists or collections checked in one step.
 const STEP_ENTRIES: usize = 128;
-/// Ratio of the pause after a step that found no garbage to its duration, unless the disk is full.
-const PAUSE_FACTOR: u32 = 100;
-/// Limits that pause, so that one step on a stalled disk does not suspend the collection for long.
+/// Limits the pause after a step, so that one on a stalled disk does not suspend the collection for long.
 const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
@@ -40,6 +38,12 @@ const BATCH_PAUSE: Duration = Duration::from_millis(2);
 pub(crate) enum Source {
     GarbageLists,
     AllCollections,
+}
+
+impl Source {
+    fn task(self, is_disk_full: bool) -> Task {
+        if self == Self::GarbageLists || is_disk_full { Task::PageGarbage } else { Task::PageCheck }
+    }
 }
 
 /// The inputs and outputs of a garbage collector.
@@ -115,8 +119,10 @@ impl Collector {
             let Ok(Step { garbage, live, last }) = step.map_err(log_or_exit) else {
                 return Some(None);
             };
+            // The more garbage a step has found, the less it counts.
+            let work = started.elapsed() / (1 + garbage.len() as u32).pow(2);
             let pause =
-                step_pause(source, started.elapsed(), garbage.len(), self.store.is_disk_full());
+                self.store.pacer().pause_after(source.task(self.store.is_disk_full()), work);
             if !live.is_empty() {
                 let _ = self.requests.send(ControlRequest::PagedKeys(live));
             }
@@ -124,7 +130,7 @@ impl Collector {
                 is_clean = false;
                 self.collect(list).await?;
             }
-            self.pause(pause).await?;
+            self.pause(pause.min(MAX_STEP_PAUSE)).await?;
             after = last;
             if after.is_none() {
                 return Some(is_clean.then_some(n_entries));
@@ -157,12 +163,6 @@ impl Collector {
     async fn pause(&self, duration: Duration) -> Option<()> {
         timeout(duration, self.drain.signaled()).await.err().map(drop)
     }
-}
-
-/// The pause after a step that has taken `elapsed`. The more garbage it found, the shorter.
-fn step_pause(source: Source, elapsed: Duration, n_garbage: usize, is_disk_full: bool) -> Duration {
-    let factor = if source == Source::GarbageLists || is_disk_full { 1 } else { PAUSE_FACTOR };
-    (elapsed * factor / (1 + n_garbage as u32).pow(2)).min(MAX_STEP_PAUSE)
 }
 
 fn check(
@@ -222,9 +222,8 @@ mod tests {
 
     #[test]
     fn only_the_pass_over_all_collections_is_slow_and_not_on_a_full_disk() {
-        let step = Duration::from_millis(1);
-        assert_eq!(step_pause(Source::AllCollections, step, 0, false), step * PAUSE_FACTOR);
-        assert_eq!(step_pause(Source::AllCollections, step, 0, true), step);
-        assert_eq!(step_pause(Source::GarbageLists, step, 0, false), step);
+        assert_eq!(Source::AllCollections.task(false), Task::PageCheck);
+        assert_eq!(Source::AllCollections.task(true), Task::PageGarbage);
+        assert_eq!(Source::GarbageLists.task(false), Task::PageGarbage);
     }
 }

@@ -10,7 +10,7 @@ use ring::RangeSet;
 use shard_api::view::Replication;
 use shell::clock::{Clock as _, SystemClock};
 use shell::drain::{Drain, DrainToken};
-use store::{HybridClock, Pruner, Store};
+use store::{HybridClock, Pacer, Pruner, Store, Task};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -30,15 +30,11 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum delay between checks for stale entries in the expiry index.
 const MIN_STALE_CHECK_PAUSE: Duration = Duration::from_secs(30);
-/// Ratio of the pause after such a check to the check's duration.
-const STALE_CHECK_PAUSE_FACTOR: u32 = 500;
 /// A check waits for one write for this many keys with a TTL, beyond the first [`FEW_KEYS`].
 const KEYS_PER_WRITE: u64 = 8;
 const FEW_KEYS: u64 = 100_000;
 /// The longest time between two checks whether the periodic pruning is due.
 const MAX_PRUNE_CHECK_PAUSE: Duration = Duration::from_secs(60);
-/// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
-const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples of the statistics. Each changed sample is sent to every router.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -199,11 +195,11 @@ async fn prune_when_stale(
         let started = Instant::now();
         let check = shell::blocking::run(move || (pruner.is_mostly_stale(n_expiring), pruner));
         let Ok((is_stale, pruner)) = check.await else { return };
-        let pause = MIN_STALE_CHECK_PAUSE.max(started.elapsed() * STALE_CHECK_PAUSE_FACTOR);
+        let pause = store.pacer().pause_after(Task::PruningCheck, started.elapsed());
         if is_stale {
-            prune(pruner, PRUNE_PAUSE_FACTOR, &drain).await;
+            prune(pruner, Some(store.pacer()), &drain).await;
         }
-        if !sleep_unless_draining(&drain, pause).await {
+        if !sleep_unless_draining(&drain, pause.max(MIN_STALE_CHECK_PAUSE)).await {
             return;
         }
     }
@@ -219,12 +215,12 @@ async fn prune_periodically(store: Store, drain: DrainToken) {
         if n_writes == n_pruned_writes {
             continue;
         }
-        let (store, now_ms) = (store.clone(), SystemClock::new().unix_ms());
-        match shell::blocking::run(move || Pruner::periodic(store, now_ms)).await {
+        let (pruned, now_ms) = (store.clone(), SystemClock::new().unix_ms());
+        match shell::blocking::run(move || Pruner::periodic(pruned, now_ms)).await {
             Ok(Ok(Some(pruner))) => {
                 // A pass that an earlier process has started may have missed the latest writes.
                 n_pruned_writes = n_writes.filter(|_| pruner.started_ms() == Some(now_ms));
-                prune(pruner, PRUNE_PAUSE_FACTOR, &drain).await;
+                prune(pruner, Some(store.pacer()), &drain).await;
             }
             Ok(Ok(None)) => {}
             Ok(Err(error)) => error.log_or_exit("cannot prune the expiry index"),
@@ -233,8 +229,8 @@ async fn prune_periodically(store: Store, drain: DrainToken) {
     }
 }
 
-/// Makes one pass over the expiry index, and pauses so many times as long as it works.
-pub(crate) async fn prune(mut pruner: Pruner, pause_factor: u32, drain: &DrainToken) {
+/// Makes one pass over the expiry index. Without a pacer, it never pauses.
+pub(crate) async fn prune(mut pruner: Pruner, pacer: Option<&Pacer>, drain: &DrainToken) {
     loop {
         let started = Instant::now();
         let chunk = shell::blocking::run(move || (pruner.prune(PRUNED_ENTRIES), pruner));
@@ -243,7 +239,8 @@ pub(crate) async fn prune(mut pruner: Pruner, pause_factor: u32, drain: &DrainTo
             Ok((Ok(false), _)) | Err(_) => return,
             Ok((Err(error), _)) => return error.log_or_exit("cannot prune the expiry index"),
         };
-        if !sleep_unless_draining(drain, started.elapsed() * pause_factor).await {
+        let pause = pacer.map(|pacer| pacer.pause_after(Task::Pruning, started.elapsed()));
+        if !sleep_unless_draining(drain, pause.unwrap_or_default()).await {
             return;
         }
     }

@@ -5,7 +5,7 @@
 mod archive;
 mod catalog;
 mod metrics;
-mod pacer;
+mod reads;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -35,11 +35,10 @@ use tokio::time::{sleep, timeout};
 use crate::executor::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, MAX_VOTE_WAIT, undecided_votes,
 };
-use crate::metrics::Metrics;
 use crate::transfer::PauseDeadline;
 use catalog::Catalog;
 pub(crate) use metrics::SnapshotMetrics;
-use pacer::Pacer;
+use reads::Reads;
 pub(crate) use routes::routes;
 
 /// Maximum wait for a quorum to confirm this replica's leadership.
@@ -70,7 +69,7 @@ struct Shared {
     catalog: Mutex<Catalog<Arc<OpenSnapshot>>>,
     /// The latest hold, until its release.
     held: Mutex<Option<Held>>,
-    pacer: Pacer,
+    reads: Reads,
     memory: MemoryBudget,
     metrics: SnapshotMetrics,
 }
@@ -92,13 +91,13 @@ impl Snapshots {
         shard: Shard,
         store: Store,
         control: ControlSender,
-        clients: Arc<Metrics>,
         pauses: PauseDeadline,
         memory: MemoryBudget,
         metrics: SnapshotMetrics,
     ) -> Self {
-        let (catalog, pacer) = (Mutex::new(Catalog::new()), Pacer::new(clients, pauses));
-        let shared = Shared { shard, catalog, held: Mutex::default(), pacer, memory, metrics };
+        let (catalog, reads) =
+            (Mutex::new(Catalog::new()), Reads::new(store.pacer().clone(), pauses));
+        let shared = Shared { shard, catalog, held: Mutex::default(), reads, memory, metrics };
         Self { store, control, shared: Arc::new(shared) }
     }
 
@@ -261,7 +260,7 @@ impl Snapshots {
         query: PageQuery,
     ) -> Result<SnapshotPage, Problem> {
         self.check_name(shard)?;
-        let permit = self.shared.pacer.admit().await;
+        let permit = self.shared.reads.admit().await;
         let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
         let mut memory = self.reserve_page().await?;
         // A waiting request has no reference, so it cannot drop the last one on this thread.
@@ -270,7 +269,7 @@ impl Snapshots {
         let read = blocking(move || {
             let _permit = permit;
             let ranges: Vec<RingRange> = ranges.into();
-            shared.pacer.measure(|| read_page(&snapshot.data, &ranges, query, snapshot.now_ms))
+            shared.reads.measure(|| read_page(&snapshot.data, &ranges, query, snapshot.now_ms))
         });
         let page = read.await?.map_err(|error| match error {
             PageError::Store(error) => problem_of(error),

@@ -38,7 +38,7 @@ pub(crate) use metrics::HandoffMetrics;
 pub(crate) use pauses::PauseDeadline;
 pub use pauses::ScanPauses;
 pub(crate) use rate_limit::RateLimit;
-pub(crate) use throttle::{Activity, Throttle};
+pub(crate) use throttle::Throttle;
 #[cfg(feature = "testing")]
 pub(crate) use wire::{ToTarget, check_round_trip as fuzz_frames};
 

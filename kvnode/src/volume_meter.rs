@@ -7,14 +7,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use capacity::{StoreCosts, Volume};
-use store::StoreConfig;
+use store::{Pacer, StoreConfig, Task};
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
 
-/// The pause between two measurements is this many times as long as one takes, within bounds. A
-/// large volume has tens of thousands of files, but also takes long to fill.
-const PAUSE_FACTOR: u32 = 200;
+/// The bounds of the pause between two measurements. A large volume has tens of thousands of files,
+/// but also takes long to fill.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// The unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks).
@@ -33,6 +32,8 @@ pub(crate) async fn watch(
     if cfg!(feature = "simulation") {
         std::future::pending::<()>().await;
     }
+    // A volume belongs to no store.
+    let pacer = Pacer::default();
     loop {
         let started = Instant::now();
         let root = config.data_dir.clone();
@@ -43,7 +44,8 @@ pub(crate) async fn watch(
             Ok(Err(error)) => tracing::debug!(%error, "cannot measure the volume"),
             Err(_) => {}
         }
-        sleep((started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        let pause = pacer.pause_after(Task::VolumeSize, started.elapsed());
+        sleep(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
     }
 }
 

@@ -1,9 +1,10 @@
-//! Pure. Limits the CPU time and the reads that a shard spends on counting keys.
+//! Pure. Keeps the reads with which a shard counts keys in proportion to its writes.
 
 use std::iter::Sum;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use store::Load;
 
 /// A shard with more commands or written records per second is busy.
 const MAX_QUIET_RATE: f64 = 200.0;
@@ -125,73 +126,11 @@ impl Credit {
     }
 }
 
-/// A token bucket of CPU seconds.
-#[derive(Clone, Copy, Debug)]
-struct Limit {
-    /// The sustained rate, as a fraction of a core.
-    rate: f64,
-    burst: f64,
-}
-
-/// What a round of counting competes with. Each case has its own limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
-    /// Clients need the CPU.
-    Busy,
-    /// Clients need the CPU, but some owned ranges have never been counted.
-    BusyAndIncomplete,
-    /// The burst catches up after a bulk load. The rate bounds the cost of a trickle of writes to
-    /// large slices.
-    Quiet,
-    /// Nothing competes for the CPU, and the work is finite.
-    QuietAndIncomplete,
-}
-
-impl Pace {
-    const ALL: [Self; 4] =
-        [Self::Busy, Self::BusyAndIncomplete, Self::Quiet, Self::QuietAndIncomplete];
-
-    /// Classifies an interval by the commands or written records in it, whichever are more.
-    pub(super) fn of(interval: Duration, n_operations: u64, is_complete: bool) -> Self {
-        let is_busy = n_operations as f64 > MAX_QUIET_RATE * interval.as_secs_f64();
-        match (is_busy, is_complete) {
-            (true, true) => Self::Busy,
-            (true, false) => Self::BusyAndIncomplete,
-            (false, true) => Self::Quiet,
-            (false, false) => Self::QuietAndIncomplete,
-        }
-    }
-
-    const fn limit(self) -> Limit {
-        match self {
-            Self::Busy => Limit { rate: 0.002, burst: 0.01 },
-            Self::BusyAndIncomplete => Limit { rate: 0.05, burst: 0.1 },
-            Self::Quiet => Limit { rate: 0.01, burst: 30.0 },
-            Self::QuietAndIncomplete => Limit { rate: 1.0, burst: 1.0 },
-        }
-    }
-}
-
-/// The CPU seconds used at each pace and not yet refilled.
-#[derive(Debug, Default)]
-pub(super) struct Budget([f64; Pace::ALL.len()]);
-
-impl Budget {
-    pub(super) fn refill(&mut self, elapsed: Duration) {
-        for pace in Pace::ALL {
-            let used = &mut self.0[pace as usize];
-            *used = (*used - pace.limit().rate * elapsed.as_secs_f64()).max(0.0);
-        }
-    }
-
-    pub(super) fn available(&self, pace: Pace) -> Duration {
-        Duration::from_secs_f64((pace.limit().burst - self.0[pace as usize]).max(0.0))
-    }
-
-    /// Records CPU time. Any excess over what was available delays later rounds.
-    pub(super) fn spend(&mut self, pace: Pace, time: Duration) {
-        self.0[pace as usize] += time.as_secs_f64();
-    }
+/// Classifies an interval by the commands or written records in it, whichever are more. The
+/// threshold is below the pacer's own, because a quiet shard counts without pauses.
+pub(super) fn load_of(interval: Duration, n_operations: u64) -> Load {
+    let is_busy = n_operations as f64 > MAX_QUIET_RATE * interval.as_secs_f64();
+    if is_busy { Load::Busy } else { Load::Quiet }
 }
 
 #[cfg(test)]
@@ -201,25 +140,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_pace_depends_on_the_rate_of_operations() {
-        assert_eq!(Pace::of(SECOND, 201, true), Pace::Busy);
-        assert_eq!(Pace::of(SECOND / 2, 101, false), Pace::BusyAndIncomplete);
-        assert_eq!(Pace::of(SECOND, 200, true), Pace::Quiet);
-        assert_eq!(Pace::of(Duration::ZERO, 0, false), Pace::QuietAndIncomplete);
-    }
-
-    #[test]
-    fn a_busy_shard_keeps_to_its_rate_even_if_every_round_overruns() {
-        let (mut budget, mut spent) = (Budget::default(), Duration::ZERO);
-        let overrun = Duration::from_millis(30);
-        for _ in 0..1_000 {
-            budget.refill(SECOND);
-            if !budget.available(Pace::Busy).is_zero() {
-                budget.spend(Pace::Busy, overrun);
-                spent += overrun;
-            }
-        }
-        assert!((2_000..=2_040).contains(&spent.as_millis()), "{spent:?}");
-        assert_eq!(budget.available(Pace::Quiet), 30 * SECOND);
+    fn the_load_depends_on_the_rate_of_operations() {
+        assert_eq!(load_of(SECOND / 2, 101), Load::Busy);
+        assert_eq!([load_of(SECOND, 200), load_of(Duration::ZERO, 0)], [Load::Quiet; 2]);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shell::drain::DrainToken;
-use store::{ExpiredKeys, HybridClock, RecordKey, Store, SweepCost, Sweeper};
+use store::{ExpiredKeys, HybridClock, RecordKey, Store, SweepCost, Sweeper, Task};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -72,9 +72,9 @@ impl Expiry {
         if cost.n_bytes() == 0 {
             Duration::ZERO
         } else if backlog > MAX_PACED_BACKLOG || self.store.is_short_of_space() {
-            for_reads.max(read_time)
+            for_reads.max(self.store.pacer().pause_after(Task::LateExpiry, read_time))
         } else {
-            for_reads.max(self.store.charge_background_read(cost.n_bytes()))
+            for_reads.max(self.store.pacer().pause_after_read(cost.n_bytes()))
         }
     }
 

@@ -48,14 +48,14 @@ pub(super) async fn base_page(
 ) -> Result<impl IntoResponse, Problem> {
     snapshots.check_name(&shard)?;
     snapshots.check_space_for_marker()?;
-    let permit = snapshots.shared.pacer.admit().await;
+    let permit = snapshots.shared.reads.admit().await;
     let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
     let mut memory = snapshots.reserve_page().await?;
     let shared = Arc::clone(&snapshots.shared);
     let store = snapshots.store.clone();
     let read = blocking(move || -> Result<_, StoreError> {
         let _permit = permit;
-        let page = shared.pacer.measure(|| store.base_page(from, PAGE_BYTES))?;
+        let page = shared.reads.measure(|| store.base_page(from, PAGE_BYTES))?;
         // A log with this marker has every write that the page may show.
         let marker = LogMarker { id: marker.0, ..store.marker()?.unwrap_or_default() };
         store.put_meta(MetaKey::LogMarker, marker.encode())?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use handoff::TrimKind;
 use shell::clock::thread_time;
-use store::{MetaKey, StoreError, TrimProgress};
+use store::{MetaKey, StoreError, Task, TrimProgress};
 use tokio::time::{Instant, timeout};
 
 use super::Context;
@@ -54,7 +54,7 @@ fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> 
     let trimmed =
         context.store.delete_ranges(&job.ranges, job.max_version, job.kind, |trimmed| {
             let work = thread_time().saturating_sub(cpu_time_before);
-            let pause_until = Instant::now() + context.throttle.pause_after(work);
+            let pause_until = Instant::now() + context.throttle.pause_after(Task::Trim, work);
             let min_delay_us =
                 (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
             resume_at = pause_until.max(resume_at + Duration::from_micros(min_delay_us));

@@ -33,11 +33,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
-use shell::clock::{Clock as _, SystemClock, since_boot};
+use shell::clock::{Clock as _, SystemClock};
 use shell::durable_file::sync_dir;
 use shell::file_lock::FileLock;
 use shell::memory::MemoryBudget;
@@ -45,7 +44,6 @@ use tokio::time::Instant;
 
 use super::memtable::{Key, Memtable, POSITION_KEY};
 use super::merge::without_tombstones;
-use super::read::budget::ReadBudget;
 use super::read::failures::ReadFailures;
 use super::reserve::Reserve;
 use super::tables::Tables;
@@ -55,8 +53,8 @@ use super::wal::recovery::{Recovered, recover};
 use super::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
 use crate::{
-    LogMarker, LogPage, LogQuery, OnFailure, OpenError, RetainedLog, StoreConfig, StoreError,
-    TableStatistics,
+    LogMarker, LogPage, LogQuery, OnFailure, OpenError, Pacer, RetainedLog, StoreConfig,
+    StoreError, TableStatistics,
 };
 use background::BackgroundState;
 use log_reader::LogReader;
@@ -103,7 +101,7 @@ pub(super) struct Shared {
     /// The same for the replica that a quorum needs besides this one.
     peer_fill_us: AtomicU64,
     read_failures: ReadFailures,
-    read_budget: ReadBudget,
+    pacer: Pacer,
     /// The dead bytes in the SSTs, as last estimated.
     garbage_bytes: AtomicU64,
 }
@@ -187,7 +185,7 @@ impl DiskEngine {
             min_fill_us: AtomicU64::new(0),
             peer_fill_us: AtomicU64::new(0),
             read_failures: ReadFailures::default(),
-            read_budget: ReadBudget::default(),
+            pacer: Pacer::for_disk(),
             garbage_bytes: AtomicU64::new(0),
         });
         Ok(Self { shared, threads: Vec::new(), _lock: lock })
@@ -338,8 +336,8 @@ impl Engine for DiskEngine {
         Ok(self.shared.reserve.free_bytes()? + self.shared.revocable_bytes())
     }
 
-    fn charge_background_read(&self, n_bytes: u64) -> Duration {
-        self.shared.read_budget.charge(n_bytes, since_boot())
+    fn pacer(&self) -> Pacer {
+        self.shared.pacer.clone()
     }
 
     fn available_bytes(&self) -> Result<u64, StoreError> {

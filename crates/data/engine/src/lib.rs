@@ -26,6 +26,7 @@ mod lsm_error;
 mod memory;
 mod memtable;
 mod merge;
+mod pacer;
 mod pacing;
 mod packing;
 mod position;
@@ -45,7 +46,6 @@ mod tests;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use shell::memory::MemoryBudget;
@@ -61,8 +61,8 @@ pub use garbage::{TRIMMED_AT_KEY, TableStatistics};
 pub use lease::Lease;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryEngine;
+pub use pacer::{Load, Pacer, RANDOM_READ_BYTES, Task};
 pub use position::Position;
-pub use read::budget::RANDOM_READ_BYTES;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
 pub use replica::{RecoveredLog, ReplicaEngine, Volume, WalExtent, WalIndex};
@@ -288,10 +288,9 @@ pub trait Engine: Send + Sync {
         Ok(u64::MAX)
     }
 
-    /// Counts bytes that no client has asked for against the budget that all background readers
-    /// share. Returns how long the caller must pause before it reads more.
-    fn charge_background_read(&self, _n_bytes: u64) -> Duration {
-        Duration::ZERO
+    /// The pacer that all background work on this engine shares.
+    fn pacer(&self) -> Pacer {
+        Pacer::default()
     }
 
     /// Like [`Self::free_bytes`], but counts what is left of a reserve that is in use.

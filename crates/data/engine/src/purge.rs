@@ -10,8 +10,6 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 
 use crate::{ColumnFamily, StoreConfig};
 
-/// Ratio of the pause after a step to its duration, unless the purge is late.
-const PAUSE_FACTOR: u32 = 9;
 /// The schedule is checked at least this many times within the bound.
 const CHECKS_PER_BOUND: u32 = 32;
 
@@ -50,11 +48,6 @@ impl Age {
             age if age < config.purge_within / 2 => Self::Overdue,
             _ => Self::Outdated,
         }
-    }
-
-    /// The pause after a step that has taken `elapsed`.
-    pub(crate) fn pause(self, elapsed: Duration) -> Duration {
-        if self == Self::Recent { elapsed * PAUSE_FACTOR } else { elapsed }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Shell. The read path below the memtables. A lookup finds its SSTs in a [`table_list`], and reads
 //! each with a [`table_reader`], unless the [`row_cache`] has the value.
 
-pub(crate) mod budget;
 pub(crate) mod cache;
 pub(crate) mod failures;
 pub(crate) mod lazy_value;

@@ -46,7 +46,9 @@ use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 use shell::blocking::{self, Thread};
 
-pub use engine::{Durability, OpenError, RANDOM_READ_BYTES, ReadMode, StoreConfig, StoreError};
+pub use engine::{
+    Durability, Load, OpenError, Pacer, RANDOM_READ_BYTES, ReadMode, StoreConfig, StoreError, Task,
+};
 pub use record::{
     FieldExpiry, Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range,
 };

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::{
-    Change, ColumnFamily, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig,
+    Change, ColumnFamily, Durability, Engine, Lease, OnFailure, Pacer, ReadFailures, StoreConfig,
     StoreError, TableStatistics,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -54,6 +54,7 @@ pub struct Pipeline {
     durability: Durability,
     leftover_interval: Duration,
     disk: DiskWatch,
+    pacer: Pacer,
     write_counts: WriteCounts,
     on_failure: OnFailure,
     /// Whether committer threads exist. If not, syncs run on the calling thread and
@@ -80,6 +81,7 @@ impl Pipeline {
         Self {
             records: Records::new(Arc::clone(&engine)),
             lease: engine.lease().cloned(),
+            pacer: engine.pacer(),
             engine,
             durability: config.durability,
             leftover_interval: config.leftover_interval(),
@@ -141,9 +143,9 @@ impl Pipeline {
         &self.write_counts
     }
 
-    /// See [`Engine::charge_background_read`].
-    pub fn charge_background_read(&self, n_bytes: u64) -> Duration {
-        self.engine.charge_background_read(n_bytes)
+    /// See [`Engine::pacer`].
+    pub const fn pacer(&self) -> &Pacer {
+        &self.pacer
     }
 
     /// Returns the engine's record of failed reads.

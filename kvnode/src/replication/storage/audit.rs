@@ -91,7 +91,7 @@ impl Auditor {
                 break;
             }
         }
-        self.paused_until = Instant::now() + engine.charge_background_read(n_bytes as u64);
+        self.paused_until = Instant::now() + engine.pacer().pause_after_read(n_bytes as u64);
         // Replicas drop deleted keys at different times, so another one may have read further.
         (n_deleted < MAX_DELETED_KEYS).then(|| sum.finalize())
     }

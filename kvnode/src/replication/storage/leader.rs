@@ -4,7 +4,6 @@
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{
@@ -15,7 +14,7 @@ use engine::{
 use parking_lot::Mutex;
 use planted::Bug;
 use shell::memory::MemoryBudget;
-use store::{Durability, StoreError};
+use store::{Durability, Pacer, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::entries::barrier;
@@ -162,8 +161,8 @@ impl Engine for ReplicatedEngine {
         Ok(per_voter[(per_voter.len() - 1) / 2])
     }
 
-    fn charge_background_read(&self, n_bytes: u64) -> Duration {
-        self.disk.charge_background_read(n_bytes)
+    fn pacer(&self) -> Pacer {
+        self.disk.pacer()
     }
 
     /// Followers do not report what is left of their reserves. They store the same data as the

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ring::RangeSet;
 use shard_api::{Count, CountResponse, SAMPLED_RECORDS};
 use shell::clock::thread_time;
+use store::Task;
 
 use crate::ownership::Progress;
 use crate::store_work;
@@ -49,7 +50,8 @@ pub(super) async fn run(context: Arc<Context>, mut rest: RangeSet, progress: Arc
         if rest.is_empty() {
             return;
         }
-        tokio::time::sleep(context.throttle.pause_after(cpu_time) / PAUSE_DIVISOR).await;
+        let pause = context.throttle.pause_after(Task::Handoff, cpu_time);
+        tokio::time::sleep(pause / PAUSE_DIVISOR).await;
     }
 }
 

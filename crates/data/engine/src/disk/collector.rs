@@ -8,16 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shell::clock::{Clock as _, SystemClock, since_boot};
+use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 
 use super::{MAX_IMMUTABLE, Shared};
 use crate::garbage::{TRIM_LIFETIME_MS, TRIMMED_AT_KEY, Tolerance, is_worth_flushing};
 use crate::tables::ReclaimPass;
-use crate::{ColumnFamily, RANDOM_READ_BYTES, StoreError};
+use crate::{ColumnFamily, RANDOM_READ_BYTES, StoreError, Task};
 
-/// The pause after an estimate is at least this many times as long as the estimate took.
-const PAUSE_FACTOR: u32 = 50;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
 pub(super) const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
@@ -28,7 +26,6 @@ const BACKOFF_INTERVALS: u32 = 12;
 
 pub(super) struct Collector {
     next_estimate: Instant,
-    /// A step is followed by a pause as long as itself, which leaves half of the disk to clients.
     paused_until: Option<Instant>,
     collection: Option<Collection>,
     /// Keeps steady deletions, as in a queue, from starting one collection after another.
@@ -118,7 +115,8 @@ impl Collector {
             }
             _ => drop(collection.trees.pop()),
         }
-        self.paused_until = Some(Instant::now() + started.elapsed());
+        let pause = shared.pacer.pause_after(Task::TableGarbage, started.elapsed());
+        self.paused_until = Some(Instant::now() + pause);
         if let Some(finished) = self.collection.take_if(|it| it.trees.is_empty()) {
             self.n_collected_trims += u64::from(finished.is_for_trim);
             if finished.is_incremental && !finished.is_for_trim {
@@ -160,9 +158,10 @@ impl Collector {
             n_lookups += n_new_lookups;
         }
         shared.garbage_bytes.store(dead_bytes, Ordering::Relaxed);
-        let pause = shared.read_budget.charge(n_lookups * RANDOM_READ_BYTES, since_boot());
-        let pause = pause.max(started.elapsed() * PAUSE_FACTOR).max(shared.config.garbage_interval);
-        self.next_estimate = Instant::now() + pause;
+        let for_reads = shared.pacer.pause_after_read(n_lookups * RANDOM_READ_BYTES);
+        let pause = shared.pacer.pause_after(Task::GarbageEstimate, started.elapsed());
+        self.next_estimate =
+            Instant::now() + pause.max(for_reads).max(shared.config.garbage_interval);
         if needs_flush {
             shared.flush_active(false)?;
         }

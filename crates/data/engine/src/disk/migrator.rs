@@ -7,11 +7,9 @@ use tokio::time::Instant;
 
 use super::Shared;
 use super::collector::FREE_SPACE_SHARES;
-use crate::StoreError;
 use crate::tables::CompressionPass;
+use crate::{StoreError, Task};
 
-/// Ratio of the pause after a step to its duration.
-const PAUSE_FACTOR: u32 = 4;
 /// The pause after a step that could not read the records, or had no room.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
@@ -42,8 +40,8 @@ impl Migrator {
         } else {
             return Ok(false);
         };
-        let pause = if has_advanced { started.elapsed() * PAUSE_FACTOR } else { RETRY_DELAY };
-        self.paused_until = Some(Instant::now() + pause);
+        let pause = shared.pacer.pause_after(Task::Migration, started.elapsed());
+        self.paused_until = Some(Instant::now() + if has_advanced { pause } else { RETRY_DELAY });
         Ok(has_advanced)
     }
 

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::collector::MAX_WAL_LOCK_WAIT;
 use super::log_limit::REPLICAS_PER_VOLUME;
 use super::{Shared, read_flushed_position};
-use crate::StoreError;
 use crate::purge::{Age, Cursor, PurgeState};
 use crate::tables::Purged;
+use crate::{StoreError, Task};
 
 const FILE: &str = "PURGE";
 
@@ -119,7 +119,8 @@ impl Purger {
             Err(error) if error.is_no_space() => Ok(Purged::LacksRoom),
             outcome => outcome,
         };
-        self.next_step = Instant::now() + age.pause(started.elapsed());
+        let task = if age == Age::Recent { Task::Purge } else { Task::LatePurge };
+        self.next_step = Instant::now() + shared.pacer.pause_after(task, started.elapsed());
         match &outcome {
             Ok(Purged::Nothing | Purged::Replaced) => {}
             Ok(Purged::LacksRoom) if age < Age::Overdue => {

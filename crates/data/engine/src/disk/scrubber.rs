@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};
 
 use super::{BackgroundState, Shared};
@@ -67,7 +66,7 @@ impl Scrubber {
         if let Some(error) = &self.damage {
             shared.read_failures.record(error);
         }
-        pause.max(shared.read_budget.charge(n_bytes, since_boot()))
+        pause.max(shared.pacer.pause_after_read(n_bytes))
     }
 }
 

@@ -6,12 +6,10 @@ use lsm_tree::UserKey;
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::StoreError;
 use crate::garbage::Tolerance;
 use crate::tables::Swept;
+use crate::{StoreError, Task};
 
-/// Ratio of the pause after a step that has freed nothing to its duration.
-const PAUSE_FACTOR: u32 = 20;
 /// Small SSTs of blobs are merged while there are more than this. Every flush lists all of them in
 /// a new manifest.
 const MAX_BLOB_TABLES: usize = 1_024;
@@ -97,7 +95,10 @@ impl Sweeper {
             }
             Err(error) => shared.read_failures.record(&error),
         }
-        self.paused_until = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
+        let task =
+            if tolerance == Tolerance::Minimal { Task::TableGarbage } else { Task::BlobCheck };
+        self.paused_until =
+            Some(Instant::now() + shared.pacer.pause_after(task, started.elapsed()));
         Ok(true)
     }
 }
