@@ -21,6 +21,7 @@ use crate::cache_space::CacheSpace;
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume, STORE_DIR};
 use crate::counting::SizeRequest;
+use crate::eviction::Lane;
 use crate::eviction_scan::EvictionScan;
 use crate::executor::{Executor, ExecutorLimits, Succession};
 use crate::metrics::Metrics;
@@ -272,11 +273,11 @@ fn start_eviction(
         requests: parts.requests.clone(),
     };
     // Routers may bring limits for databases at any time.
-    shell::task::spawn(scan.clone().run_for_quotas(drain.token()));
+    shell::task::spawn(scan.clone().run(Lane::Databases, drain.token()));
     if parts.config.eviction.is_empty() {
         return;
     }
-    shell::task::spawn(scan.run(drain.token()));
+    shell::task::spawn(scan.run(Lane::Shard, drain.token()));
     let space = CacheSpace {
         config: parts.config.clone(),
         store: opened.store.clone(),

@@ -13,10 +13,9 @@ use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey,
 use store::{Scope, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::eviction::{Candidate, Found, Policies, ScanScope, record_bytes};
+use crate::eviction::{Candidate, Found, Lane, Policies, ScanScope, Step, record_bytes};
 use crate::executor::{
-    ControlRequest, ControlSender, EvictionRequest, QuotaScan, QuotaStep, ScanResult, ScanStep,
-    live_head,
+    ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
 };
 use crate::maintenance::sleep_unless_draining;
 
@@ -33,9 +32,6 @@ const IDLE_LAP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duratio
 /// Pause after a lap through a database that has a limit, so that a small one costs little.
 const QUOTA_LAP_PAUSE: Duration = Duration::from_millis(2);
 
-/// For each [`ScanScope`], the last record that its scan has passed in the current lap.
-pub(crate) type Cursors = [Option<RecordKey>; 2];
-
 /// The inputs and outputs of the scan.
 #[derive(Clone)]
 pub(crate) struct EvictionScan {
@@ -46,50 +42,14 @@ pub(crate) struct EvictionScan {
 }
 
 impl EvictionScan {
-    /// Takes steps whenever the data thread asks for them, until the drain signal.
-    pub(crate) async fn run(self, drain: DrainToken) -> Option<()> {
-        let mut cursors = Cursors::default();
+    /// Takes the steps of a lane whenever the data thread asks for them, until the drain signal.
+    pub(crate) async fn run(self, lane: Lane, drain: DrainToken) -> Option<()> {
+        let mut released = self.store.released_watch();
         let mut written_at_last_lap = [None; 2];
         let mut backoff = IDLE_LAP_BACKOFF;
         loop {
-            let step = tokio::select! {
-                biased;
-                () = drain.signaled() => return None,
-                step = self.request(EvictionRequest::NextStep) => step?,
-            };
-            let written_at_last_lap = &mut written_at_last_lap[step.scope as usize];
-            let can_wait = step.can_wait;
-            let scan = self.clone();
-            let work = move || (scan.step(&step, &mut cursors), cursors);
-            let ((scanned, has_failed), last) = shell::blocking::run(work).await.ok()?;
-            cursors = last;
-            let written_at_lap = scanned.ends_lap.then_some(scanned.written);
-            let n_bytes = scanned.found.iter().map(|it| it.n_bytes).sum();
-            let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
-            if self.request(evict).await? || has_failed {
-                tokio::time::sleep(BLOCKED_PAUSE).await;
-            }
-            if can_wait {
-                let pause = self.store.pacer().pause_after_read(MAX_STEP_BYTES.min(n_bytes));
-                if !pause.is_zero() {
-                    sleep_unless_draining(&drain, pause).await.then_some(())?;
-                }
-            }
-            if let Some(written) = written_at_lap {
-                match written_at_last_lap.replace(written) == Some(written) {
-                    true => tokio::time::sleep(backoff.next_delay()).await,
-                    false => backoff.reset(),
-                }
-            }
-        }
-    }
-
-    /// Like [`Self::run`], for the databases that have a limit.
-    pub(crate) async fn run_for_quotas(self, drain: DrainToken) -> Option<()> {
-        let mut released = self.store.released_watch();
-        loop {
             let ready = async {
-                let step = self.request(EvictionRequest::NextQuotaStep).await?;
+                let step = self.request(|step| EvictionRequest::NextStep(lane, step)).await?;
                 let is_visible = released.wait_for(|batch| *batch >= step.batch).await.is_ok();
                 is_visible.then_some(step)
             };
@@ -98,27 +58,33 @@ impl EvictionScan {
                 () = drain.signaled() => return None,
                 step = ready => step?,
             };
-            let scanner = self.clone();
-            let work = move || scanner.quota_step(step);
-            let (scan, has_failed) = shell::blocking::run(work).await.ok()?;
-            let ends_lap = scan.after.is_none();
-            let end = |is_blocked| EvictionRequest::EndQuotaStep { scan, is_blocked };
-            if self.request(end).await? || has_failed {
-                tokio::time::sleep(BLOCKED_PAUSE).await;
-            } else if ends_lap {
-                tokio::time::sleep(QUOTA_LAP_PAUSE).await;
+            let (can_wait, scanner) = (step.can_wait, self.clone());
+            let (scanned, has_failed) =
+                shell::blocking::run(move || scanner.step(&step)).await.ok()?;
+            let Step { scope, written, .. } = scanned.step;
+            let mut pause = Duration::ZERO;
+            if scanned.step.after.is_none() {
+                let earlier = &mut written_at_last_lap[usize::from(scope == ScanScope::Others)];
+                if lane == Lane::Databases {
+                    pause = QUOTA_LAP_PAUSE;
+                } else if earlier.replace(written) == Some(written) {
+                    pause = backoff.next_delay();
+                } else {
+                    backoff.reset();
+                }
+            }
+            if can_wait {
+                let n_bytes = MAX_STEP_BYTES.min(scanned.found.iter().map(|it| it.n_bytes).sum());
+                pause = pause.max(self.store.pacer().pause_after_read(n_bytes));
+            }
+            let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
+            if self.request(evict).await? || has_failed {
+                pause = pause.max(BLOCKED_PAUSE);
+            }
+            if !pause.is_zero() {
+                sleep_unless_draining(&drain, pause).await.then_some(())?;
             }
         }
-    }
-
-    /// Like [`Self::step`], for a database that has a limit.
-    pub(crate) fn quota_step(&self, step: QuotaStep) -> (QuotaScan, bool) {
-        let QuotaStep { database, step, after, .. } = step;
-        let mut cursors = Cursors::default();
-        cursors[step.scope as usize] = after;
-        let (scanned, has_failed) = self.step(&step, &mut cursors);
-        let after = cursors[step.scope as usize].take();
-        (QuotaScan { database, scanned, after }, has_failed)
     }
 
     async fn request<T>(
@@ -130,31 +96,32 @@ impl EvictionScan {
         response.await.ok()
     }
 
-    /// Scans the records that follow a cursor, and advances it. Also returns whether a read has
-    /// failed, in which case it skips a slice of the ring.
-    pub(crate) fn step(&self, step: &ScanStep, cursors: &mut Cursors) -> (ScanResult, bool) {
-        let ScanStep { scope, written, .. } = *step;
-        let after = &mut cursors[scope as usize];
+    /// Takes a step. Also returns whether a read has failed, in which case it skips a slice of the
+    /// ring.
+    pub(crate) fn step(&self, request: &ScanStep) -> (ScanResult, bool) {
+        let mut step = request.step.clone();
+        let after = &mut step.after;
         let mut found = Vec::new();
-        let failure = self.scan(step, after, &mut found).err().map(StoreError::or_fatal);
+        let failure = self.scan(request, after, &mut found).err().map(StoreError::or_fatal);
         if let Some(error) = &failure {
             tracing::debug!(%error, "cannot scan for keys to evict");
             let next_slice = Slice::of(after.as_ref().map_or(Point::MIN, RecordKey::point)).end();
             *after = next_slice.map(|point| RecordKey::with_point(point, &[]));
         }
-        (ScanResult { scope, found, written, ends_lap: after.is_none() }, failure.is_some())
+        (ScanResult { step, found }, failure.is_some())
     }
 
     fn scan(
         &self,
-        step: &ScanStep,
+        request: &ScanStep,
         after: &mut Option<RecordKey>,
         found: &mut Vec<Found>,
     ) -> Result<(), StoreError> {
         let flushes = self.store.flushes()?;
         let now_ms = self.clock.expiry_now();
         let start = after.clone();
-        let ranges = self.ranges(step, start.as_ref());
+        let is_database = matches!(request.step.scope, ScanScope::Database(_));
+        let ranges = self.ranges(request, start.as_ref());
         let entries =
             ranges.iter().flat_map(|it| self.store.scan_scope(Scope::All, it, start.as_ref()));
         // The pages that are being scanned, and whether a live key in the scope has them.
@@ -169,9 +136,9 @@ impl EvictionScan {
                 (Some(_), Some((range, number))) => {
                     if collection.is_none_or(|(current, _)| current != range) {
                         let owner = self.owner_of(range, &flushes)?;
-                        let owner = owner.filter(|(key, _)| self.covers(step, key.database()));
+                        let owner = owner.filter(|(key, _)| self.covers(request, key.database()));
                         collection = Some((range, owner.is_some()));
-                        let has_head = step.database.is_some() && number == OWNER_PAGE;
+                        let has_head = is_database && number == OWNER_PAGE;
                         found.extend(owner.map(|(key, header)| {
                             let n_bytes = if has_head { bytes_of(&key, &header) } else { 0 };
                             self.found(key, header, point, n_bytes)
@@ -184,9 +151,9 @@ impl EvictionScan {
                 }
                 (Some(header), None) if !flushes.hides(&key, header.version) => {
                     collection = None;
-                    if !self.covers(step, key.database()) {
+                    if !self.covers(request, key.database()) {
                         found.push(Found { point, n_bytes: 0, candidate: None });
-                    } else if step.database.is_none() || !self.has_pages(&key, &header)? {
+                    } else if !is_database || !self.has_pages(&key, &header)? {
                         // A database's limit counts a head with its pages, to judge the key once.
                         found.push(self.found(key, header, point, n_bytes));
                     }
@@ -205,25 +172,28 @@ impl EvictionScan {
     }
 
     /// The ranges that a step must read. A cache that has few of the shard's keys has an index.
-    fn ranges(&self, step: &ScanStep, after: Option<&RecordKey>) -> RangeSet {
-        if step.scope == ScanScope::Others {
-            return step.owned.clone();
+    fn ranges(&self, request: &ScanStep, after: Option<&RecordKey>) -> RangeSet {
+        if request.step.scope == ScanScope::Others {
+            return request.owned.clone();
         }
-        let caches =
-            (0..).zip(&step.extents).filter(|(database, _)| self.covers(step, Some(*database)));
+        let caches = (0..)
+            .zip(&request.extents)
+            .filter(|(database, _)| self.covers(request, Some(*database)));
         let ranges = caches.flat_map(|(database, extent)| {
             let ranges = self.store.ranges_of_database(database, *extent, after, MAX_STEP_RECORDS);
             // A damaged index must not hide the keys.
             ranges.map_err(StoreError::or_fatal).unwrap_or_else(|_| vec![*extent])
         });
-        step.owned.intersection(&ranges.collect())
+        request.owned.intersection(&ranges.collect())
     }
 
-    fn covers(&self, step: &ScanStep, database: Option<u8>) -> bool {
-        if step.database.is_some() {
-            return database == step.database;
+    fn covers(&self, request: &ScanStep, database: Option<u8>) -> bool {
+        match request.step.scope {
+            ScanScope::Database(limited) => database == Some(limited),
+            scope => {
+                database.is_some_and(|it| self.policies.evicts(it)) == (scope == ScanScope::Caches)
+            }
         }
-        database.is_some_and(|it| self.policies.evicts(it)) == (step.scope == ScanScope::Caches)
     }
 
     fn found(&self, key: RecordKey, header: RecordHeader, point: Point, n_bytes: u64) -> Found {

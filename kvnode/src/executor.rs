@@ -18,7 +18,6 @@ mod limits;
 mod locks;
 mod messaging;
 mod outcome;
-mod quotas;
 mod range_table;
 mod rename_index;
 mod traffic;
@@ -38,7 +37,7 @@ use shell::clock::since_boot;
 use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use control::barrier::{MAX_VOTE_WAIT, undecided_votes};
@@ -58,12 +57,11 @@ pub(crate) use locks::LockWaiter;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use messaging::deliveries::MAX_ABSENCE;
 pub(crate) use outcome::{CommandOutcome, Hold};
-pub(crate) use quotas::{QuotaScan, QuotaStep};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
 use crate::Access;
-use crate::eviction::{Evictor, Policies, Quotas};
+use crate::eviction::{Evictor, Policies};
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use context::TaskContext;
@@ -122,8 +120,6 @@ pub(crate) struct Executor {
     metrics: Arc<Metrics>,
     traffic: Traffic,
     eviction: EvictionDriver,
-    /// The scan of the databases that have a limit, while it waits until it is needed.
-    idle_quota_scan: Option<oneshot::Sender<QuotaStep>>,
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
     scripts: Scripts,
@@ -174,7 +170,6 @@ impl Executor {
                 max_buffer_bytes: limits.max_atomic_bytes / BUFFERS_PER_TRANSACTION,
                 stats,
                 evictor: Evictor::new(Policies::default(), 0),
-                quotas: Quotas::default(),
                 broker,
                 trackers: Trackers::default(),
                 supervisor: Arc::clone(&metrics.supervisor),
@@ -202,7 +197,6 @@ impl Executor {
             metrics,
             traffic: Traffic::new(),
             eviction: EvictionDriver::default(),
-            idle_quota_scan: None,
             sampled_batch: 0,
             script_cache: ScriptCache::default(),
             router_scripts: ScriptCache::with_limit(handlers::digests::MAX_CACHED_BYTES),
@@ -297,8 +291,7 @@ impl Executor {
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
         self.wake_waiters();
-        self.eviction.resume_scan(&mut self.data, &self.range_table);
-        self.resume_quota_scan();
+        self.resume_scans();
         self.send_invalidations();
         self.data.writer.seal(blocking_limit)
     }

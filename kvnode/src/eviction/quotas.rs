@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use commands::Growth;
-use ring::{PAGE_DATABASE, Point};
 use shard_api::quota::{self, DatabaseSize, Quota};
 use shell::rng::SplitMix64;
-use store::{Op, RecordKey};
+use store::RecordKey;
 
 use super::ranks::Ranks;
-use super::{Candidate, Evictor, Found, Order, record_bytes};
+use super::{Found, Limit, Order, ScanScope, Sizes, Step};
 
 /// A limit ends if no router has mentioned it for this long, although routers are polling.
 const MAX_UNCONFIRMED_TIME: Duration = Duration::from_secs(5);
@@ -34,10 +33,8 @@ const MIN_PACED_BYTES: u64 = 4 << 20;
 const PACE_DIVISOR: u64 = 8;
 /// Routers learn at once of a change by a shard's even share of the limit, divided by this.
 const REPORT_DIVISOR: u64 = 32;
-/// Any change, such as a deletion, starts a lap after a pause this many times as long as the last.
-const PAUSE_FACTOR: u32 = 50;
-/// The same factor while the database is full, so that clients soon get the room that they free.
-const FULL_PAUSE_FACTOR: u32 = 4;
+/// A full database rests this many times less, so that clients soon get the room that they free.
+const FULL_REST_DIVISOR: u32 = 10;
 
 /// What has happened to a database since its last lap began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,6 +77,8 @@ pub(crate) struct LimitedDatabase {
     /// When the last lap ended, and how long it took.
     ended_at: Duration,
     lap_time: Duration,
+    /// After this pause, any change starts a lap, even a deletion.
+    rest: Duration,
     /// The running total of the writes, and its value at the start of the last complete lap.
     n_written_bytes: u64,
     n_measured_bytes: u64,
@@ -107,6 +106,7 @@ impl LimitedDatabase {
             freshness: Freshness::Outdated,
             ended_at: now,
             lap_time: Duration::ZERO,
+            rest: Duration::ZERO,
             n_written_bytes: 0,
             n_measured_bytes: 0,
             n_admitted_bytes: 0,
@@ -167,10 +167,10 @@ impl LimitedDatabase {
     }
 
     fn needs_step(&self, now: Duration) -> bool {
-        let factor = if self.is_nearly_full() { FULL_PAUSE_FACTOR } else { PAUSE_FACTOR };
+        let divisor = if self.is_nearly_full() { FULL_REST_DIVISOR } else { 1 };
         self.lap.is_some()
             || self.freshness == Freshness::Outdated
-            || self.freshness == Freshness::Written && now >= self.ended_at + self.lap_time * factor
+            || self.freshness == Freshness::Written && now >= self.ended_at + self.rest / divisor
             || self.unmeasured() > self.slack()
             || self.n_promised_bytes > 0
             || self.settles_at.is_some_and(|settles_at| now >= settles_at)
@@ -190,9 +190,32 @@ impl LimitedDatabase {
         });
     }
 
-    /// Takes what a step has found, and returns the keys to judge now. An evictable collection is
-    /// judged once, at its whole size, because the scan cannot measure it after its eviction.
-    pub(crate) fn whole_keys(&mut self, mut found: Vec<Found>, ends_lap: bool) -> Vec<Found> {
+    pub(super) fn record_write(&mut self, n_bytes: u64) {
+        self.n_written_bytes += n_bytes;
+        self.freshness = self.freshness.max(Freshness::Written);
+    }
+
+    /// Derives the pause after the lap that has just ended from the time that it has taken.
+    pub(crate) fn rest(&mut self, pause_after: impl FnOnce(Duration) -> Duration) {
+        self.rest = pause_after(self.lap_time);
+    }
+
+    /// Whether routers must learn the size now, given the one that they know.
+    pub(crate) fn differs_from(&self, reported: Option<&DatabaseSize>) -> bool {
+        let size = self.size();
+        let tolerance = self.quota.max_bytes / self.quota.n_shards.max(1) / REPORT_DIVISOR;
+        reported.map_or(self.measured.is_some(), |reported| {
+            size.bytes.abs_diff(reported.bytes) > tolerance
+                || size.permanent_bytes.abs_diff(reported.permanent_bytes) > tolerance
+                || size.discounted_bytes.abs_diff(reported.discounted_bytes) > tolerance
+        })
+    }
+}
+
+impl Limit for LimitedDatabase {
+    /// An evictable collection is judged once, at its whole size, because the scan cannot measure
+    /// it after its eviction.
+    fn keys_to_judge(&mut self, step: &Step, mut found: Vec<Found>) -> Vec<Found> {
         let Some(lap) = &mut self.lap else { return Vec::new() };
         if let Some(last) = lap.unfinished.take() {
             let key = last.candidate.as_ref().map(|it| &it.key);
@@ -203,22 +226,18 @@ impl LimitedDatabase {
                 _ => found.insert(0, last),
             }
         }
-        lap.unfinished = found.pop_if(|last| !ends_lap && last.candidate.is_some());
+        lap.unfinished = found.pop_if(|last| step.after.is_some() && last.candidate.is_some());
         found
     }
 
-    /// Whether a key is evicted even if it has been written since the scan.
-    pub(crate) const fn selects_any(&self) -> bool {
+    fn selects_any(&self) -> bool {
         self.is_stalled
     }
 
-    /// Decides whether to evict a key that the scan has found.
-    pub(crate) fn selects(&mut self, candidate: &Candidate, evictor: &Evictor) -> bool {
+    fn selects(&mut self, order: Order, rank: f64) -> bool {
         let Some(lap) = &self.lap else { return false };
-        let rank = match candidate.order {
-            Order::Random => self.random.unit(),
-            Order::Recency | Order::Frequency | Order::Expiry => evictor.rank(candidate),
-        };
+        // That rank changes only with the laps of the shard, which may have none.
+        let rank = if order == Order::Random { self.random.unit() } else { rank };
         let evictable_bytes = self.measured.unwrap_or_default().evictable_bytes();
         let share = lap.n_planned_bytes as f64 / evictable_bytes.max(1) as f64;
         let is_selected = lap.n_evicted_bytes < lap.n_planned_bytes.min(self.excess())
@@ -230,8 +249,8 @@ impl LimitedDatabase {
         is_selected
     }
 
-    /// Counts a key that the scan has passed.
-    pub(crate) fn advance(&mut self, size: DatabaseSize, is_evicted: bool) {
+    fn advance(&mut self, _: &Step, found: &Found, is_evicted: bool) {
+        let size = DatabaseSize::of(found.n_bytes, found.candidate.is_some());
         match &mut self.lap {
             Some(lap) if is_evicted => lap.n_evicted_bytes += size.bytes,
             Some(lap) => lap.found = lap.found.plus(size),
@@ -239,8 +258,7 @@ impl LimitedDatabase {
         }
     }
 
-    /// Ends a step that has passed `n_bytes` of the database. Without `after`, it ends the lap too.
-    pub(crate) fn end_step(&mut self, n_bytes: u64, after: Option<RecordKey>, now: Duration) {
+    fn end_step(&mut self, Step { after, .. }: Step, n_bytes: u64, now: Duration) {
         self.n_admitted_bytes = self.n_written_bytes + n_bytes / PACE_DIVISOR;
         let Some(lap) = self.lap.take() else { return };
         if after.is_some() {
@@ -260,17 +278,6 @@ impl LimitedDatabase {
             && self.total().bytes > self.quota.max_bytes;
         self.ranks.end_lap();
     }
-
-    /// Whether routers must learn the size now, given the one that they know.
-    pub(crate) fn differs_from(&self, reported: Option<&DatabaseSize>) -> bool {
-        let size = self.size();
-        let tolerance = self.quota.max_bytes / self.quota.n_shards.max(1) / REPORT_DIVISOR;
-        reported.map_or(self.measured.is_some(), |reported| {
-            size.bytes.abs_diff(reported.bytes) > tolerance
-                || size.permanent_bytes.abs_diff(reported.permanent_bytes) > tolerance
-                || size.discounted_bytes.abs_diff(reported.discounted_bytes) > tolerance
-        })
-    }
 }
 
 /// The databases that have a limit.
@@ -279,10 +286,6 @@ pub(crate) struct Quotas {
     databases: BTreeMap<u8, LimitedDatabase>,
     /// The database of the last step.
     turn: u8,
-    /// The point and the database of the last key written. Most pages follow their key.
-    last_key: Option<(Point, u8)>,
-    /// The pages that precede their key, so that their database is not known yet.
-    n_unassigned_bytes: u64,
 }
 
 impl Quotas {
@@ -346,26 +349,8 @@ impl Quotas {
         })
     }
 
-    /// Counts what an operation may add to its database.
-    pub(crate) fn record_op(&mut self, op: &Op) {
-        let key = op.key();
-        if let Op::Put(_, record) = op {
-            self.n_unassigned_bytes += record_bytes(key, record.len(), false);
-        }
-        if key.database() != Some(PAGE_DATABASE) {
-            self.last_key = key.database().map(|database| (key.point(), database));
-        }
-        let owner = self.last_key.filter(|(point, _)| point.slot().contains(key.point()));
-        let Some((_, database)) = owner else { return };
-        let n_bytes = std::mem::take(&mut self.n_unassigned_bytes);
-        if let Some(limited) = self.databases.get_mut(&database) {
-            limited.n_written_bytes += n_bytes;
-            limited.freshness = limited.freshness.max(Freshness::Written);
-        }
-    }
-
     /// Records that the owned ranges have changed.
-    pub(crate) fn measure_again(&mut self, now: Duration) {
+    pub(super) fn measure_again(&mut self, now: Duration) {
         for limited in self.databases.values_mut() {
             limited.freshness = Freshness::Outdated;
             limited.settles_at = Some(now + SETTLING_TIME);
@@ -381,9 +366,8 @@ impl Quotas {
         }
     }
 
-    /// Picks the database that takes the next step, if any must. Also returns the last record that
-    /// its lap has passed, unless the step starts one.
-    pub(crate) fn next_step(&mut self, now: Duration) -> Option<(u8, Option<RecordKey>)> {
+    /// Picks the database that takes the next step, if any must.
+    pub(super) fn next_step(&mut self, now: Duration) -> Option<Step> {
         let turn = self.turn;
         let due = self.databases.values_mut().filter(|it| it.needs_step(now));
         let limited = due.min_by_key(|it| it.quota.database <= turn)?;
@@ -391,7 +375,8 @@ impl Quotas {
             limited.start_lap(now);
         }
         self.turn = limited.quota.database;
-        Some((self.turn, limited.lap.as_ref().and_then(|lap| lap.after.clone())))
+        let after = limited.lap.as_ref().and_then(|lap| lap.after.clone());
+        Some(Step { scope: ScanScope::Database(self.turn), after, written: Sizes::default() })
     }
 }
 

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use ring::{HashTags, KeyHash};
 use store::Kind;
 
+use super::shard::*;
 use super::*;
 
 const RECORD_BYTES: u64 = 1_000;
@@ -17,7 +18,6 @@ const VERSION_SHIFT: u32 = 16;
 struct Shard {
     evictor: Evictor,
     records: BTreeMap<RecordKey, RecordHeader>,
-    cursors: [Option<RecordKey>; 2],
     now_ms: u64,
     n_scanned: u64,
 }
@@ -31,14 +31,8 @@ impl Shard {
     fn new(policy: &str) -> Self {
         let policies = Policies::try_from(vec![format!("{CACHE}={policy}")]).unwrap();
         let mut evictor = Evictor::new(policies, 64 << 10);
-        evictor.set_limit(CAPACITY * RECORD_BYTES);
-        Self {
-            evictor,
-            records: BTreeMap::new(),
-            cursors: [None, None],
-            now_ms: 1 << 40,
-            n_scanned: 0,
-        }
+        evictor.shard.set_limit(CAPACITY * RECORD_BYTES);
+        Self { evictor, records: BTreeMap::new(), now_ms: 1 << 40, n_scanned: 0 }
     }
 
     fn get(&mut self, key: &RecordKey) -> bool {
@@ -50,7 +44,7 @@ impl Shard {
     fn write(&mut self, key: RecordKey, expiry_ms: Option<u64>) {
         self.get(&key);
         let value_bytes = (RECORD_BYTES - record_bytes(&key, 0, expiry_ms.is_some())) as usize;
-        self.evictor.record_write(&key, value_bytes, expiry_ms.is_some());
+        self.evictor.record_write(&key, RECORD_BYTES, expiry_ms.is_some());
         let version = self.now_ms << VERSION_SHIFT;
         assert_eq!(unix_ms_of(version), self.now_ms);
         let kind = Kind::String;
@@ -60,18 +54,18 @@ impl Shard {
 
     fn set(&mut self, key: RecordKey, expiry_ms: Option<u64>) {
         self.write(key, expiry_ms);
-        while let Some(scope) = self.evictor.next_step() {
-            self.step(scope);
-        }
+        while self.step() {}
     }
 
-    fn step(&mut self, scope: ScanScope) {
+    /// Passes one record, and returns whether the evictor has needed that.
+    fn step(&mut self) -> bool {
         use std::ops::Bound::{Excluded, Unbounded};
-        let written = self.evictor.visible_writes(0);
-        let from = self.cursors[scope as usize].take().map_or(Unbounded, Excluded);
-        let database = if scope == ScanScope::Caches { CACHE } else { QUEUE };
+        let Some(mut step) = self.evictor.shard.next_step(0) else { return false };
+        let from = step.after.take().map_or(Unbounded, Excluded);
+        let database = if step.scope == ScanScope::Caches { CACHE } else { QUEUE };
         let Some((key, &header)) = self.records.range((from, Unbounded)).next() else {
-            return self.evictor.end_lap(scope, written);
+            self.evictor.shard.end_step(step, 0, Duration::ZERO);
+            return true;
         };
         let key = key.clone();
         let is_in_scope = key.database() == Some(database);
@@ -82,15 +76,19 @@ impl Shard {
             header,
             order,
         });
-        let is_evicted = candidate.as_ref().is_some_and(|it| self.evictor.selects(it));
+        let is_evicted = candidate.as_ref().is_some_and(|it| {
+            let rank = self.evictor.rank(it);
+            self.evictor.shard.selects(it.order, rank)
+        });
         if is_evicted {
             self.records.remove(&key);
         }
         let found =
             Found { point: key.point(), n_bytes: RECORD_BYTES * u64::from(is_in_scope), candidate };
-        self.evictor.advance(scope, &found, is_evicted, written);
-        self.cursors[scope as usize] = Some(key);
+        self.evictor.shard.advance(&step, &found, is_evicted);
+        self.evictor.shard.end_step(Step { after: Some(key), ..step }, 0, Duration::ZERO);
         self.n_scanned += 1;
+        true
     }
 
     fn len(&self) -> u64 {
@@ -172,13 +170,13 @@ fn overwrites_evict_nothing_while_the_data_fits() {
 #[test]
 fn a_restore_of_a_full_cache_evicts_nothing_until_it_has_been_checked() {
     let mut shard = Shard::new("allkeys-lru");
-    shard.evictor.record_bulk_load(0);
+    shard.evictor.shard.record_bulk_load(0);
     let n_keys = CAPACITY * 12 / 10;
     (0..2 * n_keys).for_each(|number| shard.set(key(CACHE, number % n_keys), None));
     shard.evictor.end_interval(BULK_LOAD_GRACE_MS);
-    assert!(shard.len() == n_keys && shard.evictor.next_step().is_none());
+    assert!(shard.len() == n_keys && shard.evictor.shard.next_step(0).is_none());
     shard.evictor.end_interval(BULK_LOAD_GRACE_MS + 1);
-    assert!(shard.evictor.next_step().is_some());
+    assert!(shard.evictor.shard.next_step(0).is_some());
 }
 
 #[test]
@@ -227,10 +225,9 @@ fn writers_that_outrun_the_scan_follow_its_pace() {
     let mut shard = Shard::new("allkeys-lru");
     for number in 0..10 * CAPACITY {
         let n_scanned = shard.n_scanned;
-        while shard.evictor.delays_write(Some(CACHE)) {
-            assert!(!shard.evictor.delays_write(Some(QUEUE)));
-            let scope = shard.evictor.next_step().unwrap();
-            shard.step(scope);
+        while shard.evictor.shard.delays_write(Some(CACHE)) {
+            assert!(!shard.evictor.shard.delays_write(Some(QUEUE)));
+            assert!(shard.step());
         }
         assert!(shard.n_scanned - n_scanned < CAPACITY / 4, "no write waits for a whole lap");
         shard.write(key(CACHE, number), None);
@@ -244,8 +241,8 @@ fn a_write_that_has_waited_too_long_for_the_scan_is_admitted_and_the_next_waits_
     (0..2 * CAPACITY).for_each(|number| shard.write(key(CACHE, number), None));
     for start in [Duration::ZERO, MAX_SCAN_WAIT] {
         let delays = [Duration::ZERO, MAX_SCAN_WAIT / 2, MAX_SCAN_WAIT].map(|waited| {
-            shard.evictor.limit_wait(start + waited);
-            shard.evictor.delays_write(Some(CACHE))
+            shard.evictor.shard.limit_wait(start + waited);
+            shard.evictor.shard.delays_write(Some(CACHE))
         });
         assert_eq!(delays, [true, true, false]);
         shard.write(key(CACHE, "admitted"), None);
@@ -256,8 +253,8 @@ fn a_write_that_has_waited_too_long_for_the_scan_is_admitted_and_the_next_waits_
 fn all_writes_wait_for_disk_space_but_not_for_long() {
     let mut evictor = Shard::new("allkeys-lru").evictor;
     let mut delays_at = |is_short, now| {
-        evictor.observe_disk(is_short, now);
-        evictor.delays_write(Some(QUEUE))
+        evictor.shard.observe_disk(is_short, now);
+        evictor.shard.delays_write(Some(QUEUE))
     };
     assert!(delays_at(true, Duration::ZERO) && delays_at(true, MAX_RECLAIM_WAIT / 2));
     assert!(!delays_at(true, MAX_RECLAIM_WAIT) && !delays_at(false, MAX_RECLAIM_WAIT));
@@ -268,12 +265,12 @@ fn all_writes_wait_for_disk_space_but_not_for_long() {
 fn keys_that_cannot_be_evicted_are_reported_until_they_are_deleted() {
     let mut shard = Shard::new("allkeys-lru");
     (0..2 * CAPACITY).for_each(|number| shard.set(key(QUEUE, number), None));
-    shard.evictor.observe_count(2 * CAPACITY * RECORD_BYTES);
-    assert!(shard.evictor.usage().unwrap().permanent_bytes > CAPACITY * RECORD_BYTES);
+    shard.evictor.shard.observe_count(2 * CAPACITY * RECORD_BYTES);
+    assert!(shard.evictor.shard.usage().unwrap().permanent_bytes > CAPACITY * RECORD_BYTES);
     shard.records.clear();
-    shard.evictor.observe_count(0);
+    shard.evictor.shard.observe_count(0);
     shard.set(key(CACHE, 0), None);
-    assert_eq!(shard.evictor.usage().unwrap().permanent_bytes, 0);
+    assert_eq!(shard.evictor.shard.usage().unwrap().permanent_bytes, 0);
 }
 
 #[test]
@@ -281,7 +278,7 @@ fn writes_without_a_ttl_do_not_wait_for_a_scan_that_finds_nothing_to_evict() {
     let mut shard = Shard::new("volatile-lru");
     (0..2 * CAPACITY).for_each(|number| shard.set(key(CACHE, number), None));
     (0..CAPACITY).for_each(|number| shard.write(key(CACHE, number), None));
-    assert!(!shard.evictor.delays_write(Some(CACHE)));
+    assert!(!shard.evictor.shard.delays_write(Some(CACHE)));
 }
 
 #[test]
@@ -302,10 +299,10 @@ fn a_hot_key_outranks_keys_whose_versions_are_ahead_of_the_clock() {
 fn a_ttl_that_follows_its_key_counts_for_its_index_entry() {
     let mut shard = Shard::new("volatile-ttl");
     let key = key(CACHE, "k".repeat(800));
-    shard.evictor.record_write(&key, 1, false);
+    shard.evictor.record_write(&key, record_bytes(&key, 1, false), false);
     for previous_ms in [None, Some(1)] {
         shard.evictor.record_op(&Op::PutHeader(key.clone(), "record".into(), previous_ms));
-        assert_eq!(shard.evictor.written.evictable, record_bytes(&key, 1, true));
+        assert_eq!(shard.evictor.shard.written.evictable, record_bytes(&key, 1, true));
     }
 }
 
@@ -313,19 +310,19 @@ fn a_ttl_that_follows_its_key_counts_for_its_index_entry() {
 fn the_first_lap_can_wait_until_writes_or_ranges_arrive() {
     let started = || {
         let mut shard = Shard::new("allkeys-lru");
-        shard.evictor.measure_again();
+        shard.evictor.shard.measure_again();
         shard.write(key(CACHE, 0), None);
-        shard.step(ScanScope::Caches);
-        assert!(shard.evictor.can_wait());
+        assert!(shard.step());
+        assert!(shard.evictor.shard.can_wait());
         shard
     };
     let mut shard = started();
     (0..CAPACITY / UNHURRIED_WRITES_DIVISOR).for_each(|it| shard.write(key(CACHE, it), None));
-    assert!(!shard.evictor.can_wait());
+    assert!(!shard.evictor.shard.can_wait());
     let mut shard = started();
-    shard.evictor.measure_again();
-    assert!(!shard.evictor.can_wait());
+    shard.evictor.shard.measure_again();
+    assert!(!shard.evictor.shard.can_wait());
     let mut shard = started();
-    shard.evictor.observe_disk(true, Duration::ZERO);
-    assert!(!shard.evictor.can_wait());
+    shard.evictor.shard.observe_disk(true, Duration::ZERO);
+    assert!(!shard.evictor.shard.can_wait());
 }

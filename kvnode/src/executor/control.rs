@@ -22,8 +22,7 @@ use self::requests::BarrierRequest;
 use super::range_table::Stats;
 use super::transaction::Capture;
 use super::{
-    ControlRequest, EvictionRequest, Executor, OpenedCapture, PublishedView, RangeTable,
-    ReplicaSample, eviction,
+    ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable, ReplicaSample, eviction,
 };
 use crate::metrics::DatabaseFigures;
 
@@ -113,37 +112,6 @@ impl Executor {
         barrier.handle(&mut context, request)
     }
 
-    /// Returns whether held commands should be retried.
-    fn control_eviction(&mut self, request: EvictionRequest) -> bool {
-        let was_delaying = self.data.evictor.delays_write(None);
-        match request {
-            EvictionRequest::SetLimit(limit_bytes) => {
-                self.data.evictor.set_limit(limit_bytes);
-                self.data.stats.eviction = self.data.evictor.settings();
-                self.metrics.set_eviction_limit(limit_bytes);
-                self.publish_view();
-            }
-            EvictionRequest::NextStep(step) => self.eviction.park_scan(step),
-            EvictionRequest::Evict { scanned, is_blocked } => {
-                let now_ms = self.now_ms();
-                let mut context = self.task_context();
-                let _ = is_blocked.send(eviction::evict_selected(&mut context, &scanned, now_ms));
-            }
-            EvictionRequest::NextQuotaStep(step) => {
-                self.idle_quota_scan = Some(step);
-                self.resume_quota_scan();
-            }
-            EvictionRequest::EndQuotaStep { scan, is_blocked } => {
-                let was_held = self.data.quotas.delays_write(scan.database);
-                let _ = is_blocked.send(self.end_quota_step(scan));
-                return was_held;
-            }
-        }
-        self.eviction.resume_scan(&mut self.data, &self.range_table);
-        self.metrics.set_eviction(self.data.evictor.usage());
-        was_delaying && !self.data.evictor.delays_write(None)
-    }
-
     /// Checks what must hold between two commands, in constant time.
     fn check_invariants(&self) {
         let data = &self.data;
@@ -166,13 +134,11 @@ impl Executor {
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.data.watched_streams.clear();
             self.load_renames();
-            self.data.evictor.measure_again();
-            self.data.quotas.measure_again(since_boot());
-            self.data.stats.database_sizes = self.data.quotas.sizes();
-            self.resume_quota_scan();
-            self.metrics.set_eviction(self.data.evictor.usage());
+            self.data.evictor.measure_again(since_boot());
+            self.data.stats.database_sizes = self.data.evictor.quotas.sizes();
+            self.resume_scans();
+            self.metrics.set_eviction(self.data.evictor.shard.usage());
             self.traffic.recent.ownership_changed();
-            self.eviction.resume_scan(&mut self.data, &self.range_table);
         }
         self.stop_serving_if_unheard();
         self.update_locks(&previous);
@@ -192,12 +158,11 @@ impl Executor {
         self.data.writer.receipts().expire(now);
         self.charge_receipts();
         self.data.evictor.end_interval(self.data.clock.expiry_now());
-        self.data.evictor.observe_count(self.data.stats.stored.bytes);
-        self.metrics.set_eviction(self.data.evictor.usage());
+        self.data.evictor.shard.observe_count(self.data.stats.stored.bytes);
+        self.metrics.set_eviction(self.data.evictor.shard.usage());
         eviction::observe_disk(&mut self.data);
-        self.eviction.resume_scan(&mut self.data, &self.range_table);
-        self.data.stats.database_sizes = self.data.quotas.sizes();
-        self.resume_quota_scan();
+        self.data.stats.database_sizes = self.data.evictor.quotas.sizes();
+        self.resume_scans();
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);

@@ -1,17 +1,20 @@
-//! Shell. Evicts the keys that the [`Evictor`] selects, and holds writes while it is behind.
+//! Shell. Drives the [`Evictor`]: gives it the limits, hands its steps to the scanners, evicts the
+//! keys that it selects, and holds writes while it is behind.
 
 use commands::Keyspace as _;
+use resp::Command;
 use resp::redis::{DATABASES, EventClasses};
 use ring::{RangeSet, RingRange};
+use shard_api::quota::{self, DatabaseSize};
 use shell::clock::since_boot;
 use shell::memory::{MemoryBudget, Reservation};
-use store::{Scope, StoreError};
+use store::{BatchNo, Scope, StoreError, Task};
 use tokio::sync::oneshot;
 
 use super::context::TaskContext;
 use super::transaction::ShardData;
-use super::{NotRun, RangeTable};
-use crate::eviction::{Candidate, Evictor, Found, Policies, ScanScope, Sizes};
+use super::{EvictionRequest, Executor, NotRun};
+use crate::eviction::{Candidate, Evictor, Found, Lane, Policies, ScanScope, Step};
 
 /// The table of accesses takes the shared memory budget divided by this, up to a maximum.
 const ACCESS_TABLE_DIVISOR: usize = 8;
@@ -20,45 +23,28 @@ const MAX_ACCESS_TABLE_BYTES: usize = 64 << 20;
 /// Asks the eviction scan for a step.
 #[derive(Debug)]
 pub(crate) struct ScanStep {
-    pub(crate) scope: ScanScope,
-    /// The only database that the step covers. It replaces those of the scope.
-    pub(crate) database: Option<u8>,
+    pub(crate) step: Step,
+    /// The step waits for this batch, because a lap through a database must see all earlier writes.
+    pub(crate) batch: BatchNo,
     pub(crate) owned: RangeSet,
     /// For each database, the part of the ring in which its keys lie.
     pub(crate) extents: Vec<RingRange>,
-    /// The running total of the writes that the step will see.
-    pub(crate) written: Sizes,
-    /// See [`Evictor::can_wait`].
+    /// Whether nothing waits for the step, so that it shares the rate of background reads.
     pub(crate) can_wait: bool,
-}
-
-impl ScanStep {
-    pub(super) fn new(
-        scope: ScanScope,
-        table: &RangeTable,
-        written: Sizes,
-        can_wait: bool,
-    ) -> Self {
-        let slots = (0..DATABASES).map(|database| table.slot_of(Scope::Database(database)));
-        let extents = slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect();
-        Self { scope, database: None, owned: table.ranges.ranges(), extents, written, can_wait }
-    }
 }
 
 /// The result of a [`ScanStep`].
 #[derive(Debug)]
 pub(crate) struct ScanResult {
-    pub(crate) scope: ScanScope,
+    /// The step, with the position that it has reached.
+    pub(crate) step: Step,
     /// In the order of the ring.
     pub(crate) found: Vec<Found>,
-    pub(crate) written: Sizes,
-    /// Whether the step has reached the end of the ring.
-    pub(crate) ends_lap: bool,
 }
 
 /// What has become of a key that was selected for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+enum Outcome {
     /// It has been evicted, or was gone already.
     Removed,
     /// It has been written since the scan.
@@ -67,12 +53,12 @@ pub(super) enum Outcome {
     Blocked,
 }
 
-/// Paces the scan for the [`Evictor`], and holds its memory. The evictor itself is part of
+/// Paces the scans for the [`Evictor`], and holds its memory. The evictor itself is part of
 /// [`ShardData`], because every command updates it.
 #[derive(Default)]
 pub(super) struct EvictionDriver {
-    /// The scan, while it waits until it is needed.
-    idle_scan: Option<oneshot::Sender<ScanStep>>,
+    /// The scanner of each [`Lane`], while it waits until it is needed.
+    idle_scanners: [Option<oneshot::Sender<ScanStep>>; 2],
     /// The memory in which the evictor remembers accesses.
     _access_table: Option<Reservation>,
 }
@@ -82,25 +68,102 @@ impl EvictionDriver {
     pub(super) fn install(data: &mut ShardData, policies: Policies, budget: &MemoryBudget) -> Self {
         let table_bytes = (budget.capacity() / ACCESS_TABLE_DIVISOR).min(MAX_ACCESS_TABLE_BYTES);
         data.evictor = Evictor::new(policies, table_bytes);
-        data.stats.eviction = data.evictor.settings();
+        data.stats.eviction = data.evictor.shard.settings();
         let access_table = data.evictor.has_access_table().then(|| budget.charge(table_bytes));
-        Self { idle_scan: None, _access_table: access_table }
+        Self { _access_table: access_table, ..Self::default() }
+    }
+}
+
+impl Executor {
+    /// Returns whether held commands should be retried.
+    pub(super) fn control_eviction(&mut self, request: EvictionRequest) -> bool {
+        let was_delaying = self.data.evictor.shard.delays_write(None);
+        let mut was_paced = false;
+        match request {
+            EvictionRequest::SetLimit(limit_bytes) => {
+                self.data.evictor.shard.set_limit(limit_bytes);
+                self.data.stats.eviction = self.data.evictor.shard.settings();
+                self.metrics.set_eviction_limit(limit_bytes);
+                self.publish_view();
+            }
+            EvictionRequest::NextStep(lane, scanner) => {
+                self.eviction.idle_scanners[lane as usize] = Some(scanner);
+            }
+            EvictionRequest::Evict { scanned, is_blocked } => {
+                let (scope, ends_lap) = (scanned.step.scope, scanned.step.after.is_none());
+                was_paced = matches!(scope, ScanScope::Database(it) if self.data.evictor.quotas.delays_write(it));
+                let now_ms = self.now_ms();
+                let outcome = evict_selected(&mut self.task_context(), scanned, now_ms);
+                let _ = is_blocked.send(outcome == Some(true));
+                if let ScanScope::Database(database) = scope {
+                    self.report_size(database, ends_lap);
+                }
+            }
+        }
+        self.resume_scans();
+        self.metrics.set_eviction(self.data.evictor.shard.usage());
+        was_paced || was_delaying && !self.data.evictor.shard.delays_write(None)
     }
 
-    /// Makes the scan wait for [`Self::resume_scan`].
-    pub(super) fn park_scan(&mut self, step: oneshot::Sender<ScanStep>) {
-        self.idle_scan = Some(step);
-    }
-
-    /// Lets the scan take its next step, if it is waiting and needed.
+    /// Lets each scanner take its next step, if it is waiting and needed.
     #[inline]
-    pub(super) fn resume_scan(&mut self, data: &mut ShardData, table: &RangeTable) {
-        if self.idle_scan.is_some()
-            && let Some(scope) = data.evictor.next_step()
-            && let Some(step) = self.idle_scan.take()
+    pub(super) fn resume_scans(&mut self) {
+        if self.data.evictor.has_limits() {
+            self.resume_scan(Lane::Shard);
+            self.resume_scan(Lane::Databases);
+        }
+    }
+
+    fn resume_scan(&mut self, lane: Lane) {
+        let ShardData { evictor, writer, .. } = &mut self.data;
+        let scanner = &mut self.eviction.idle_scanners[lane as usize];
+        if scanner.as_ref().is_some_and(|scanner| !scanner.is_closed())
+            && let Some(step) = evictor.next_step(lane, writer.pending_bytes() as u64, since_boot)
+            && let Some(scanner) = scanner.take()
         {
-            let written = data.evictor.visible_writes(data.writer.pending_bytes() as u64);
-            let _ = step.send(ScanStep::new(scope, table, written, data.evictor.can_wait()));
+            let starts_database = lane == Lane::Databases && step.after.is_none();
+            let slots = (0..DATABASES).map(|it| self.range_table.slot_of(Scope::Database(it)));
+            let _ = scanner.send(ScanStep {
+                step,
+                batch: if starts_database { writer.last_batch() } else { 0 },
+                owned: self.range_table.ranges.ranges(),
+                extents: slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect(),
+                can_wait: lane == Lane::Shard && evictor.shard.can_wait(),
+            });
+        }
+    }
+
+    /// Tells the routers the size of a database after a step, if they need it.
+    fn report_size(&mut self, database: u8, ends_lap: bool) {
+        let ShardData { evictor, writer, stats, .. } = &mut self.data;
+        let Some(limited) = evictor.quotas.get_mut(database) else { return };
+        if ends_lap {
+            limited.rest(|time| writer.store().pacer().pause_after(Task::DatabaseSize, time));
+        }
+        if limited.differs_from(stats.database_sizes.get(&database)) {
+            stats.database_sizes = evictor.quotas.sizes();
+            self.publish_view();
+        }
+    }
+
+    /// Takes the quotas from a router's long poll.
+    pub(super) fn update_quotas(&mut self, watch: &Command) {
+        if let Some(quotas) = quota::parse(watch) {
+            let stats = &self.data.stats;
+            let counted = |database: u8| {
+                let n_bytes = stats.stored.database_bytes.get(&database).copied().unwrap_or(0);
+                DatabaseSize::of(n_bytes, stats.eviction.policies.contains_key(&database))
+            };
+            self.data.evictor.quotas.update(&quotas, counted, since_boot());
+            self.suspend_quotas();
+            self.resume_scans();
+        }
+    }
+
+    /// Lifts the limits of the closed databases, because a source may hold more than its limit.
+    pub(super) fn suspend_quotas(&mut self) {
+        if !planted::is(planted::Bug::LimitRefusesRestore) {
+            self.data.evictor.quotas.remove(self.limits.closed.to_writes);
         }
     }
 }
@@ -109,59 +172,55 @@ impl EvictionDriver {
 /// behind. `database` is `None` if it may be any.
 #[inline]
 pub(super) fn check_room(data: &mut ShardData, database: Option<u8>) -> Result<(), NotRun> {
-    if !data.quotas.is_empty() && database.is_some_and(|it| data.quotas.delays_write(it)) {
+    let quotas = &data.evictor.quotas;
+    if !quotas.is_empty() && database.is_some_and(|it| quotas.delays_write(it)) {
         return Err(NotRun::Paced);
     }
-    if !data.evictor.is_enabled() {
+    if !data.evictor.shard.is_enabled() {
         return Ok(());
     }
     observe_disk(data);
-    data.evictor.limit_wait(since_boot());
-    if data.evictor.delays_write(database) { Err(NotRun::Eviction) } else { Ok(()) }
+    data.evictor.shard.limit_wait(since_boot());
+    if data.evictor.shard.delays_write(database) { Err(NotRun::Eviction) } else { Ok(()) }
 }
 
 pub(super) fn observe_disk(data: &mut ShardData) {
-    if data.evictor.is_enabled() {
-        data.evictor.observe_disk(data.writer.store().is_short_of_space(), since_boot());
+    if data.evictor.shard.is_enabled() {
+        data.evictor.shard.observe_disk(data.writer.store().is_short_of_space(), since_boot());
     }
 }
 
-/// Evicts some of the scanned keys. Returns whether any selected key could not be written.
-pub(super) fn evict_selected(
-    context: &mut TaskContext<'_>,
-    scanned: &ScanResult,
-    now_ms: u64,
-) -> bool {
+/// Evicts some of the scanned keys. Returns whether any selected key could not be written, or
+/// `None` if the scope no longer has a limit.
+fn evict_selected(context: &mut TaskContext<'_>, scanned: ScanResult, now_ms: u64) -> Option<bool> {
+    let ScanResult { step, found } = scanned;
+    let n_bytes = found.iter().map(|it| it.n_bytes).sum();
     let mut is_blocked = false;
-    for found in &scanned.found {
-        let selected = found.candidate.as_ref().filter(|key| context.data.evictor.selects(key));
-        let selects_any = context.data.evictor.selects_any();
-        let outcome = selected.map(|candidate| evict(context, candidate, selects_any, now_ms));
+    for found in context.data.evictor.limit(step.scope)?.keys_to_judge(&step, found) {
+        let mut outcome = None;
+        if let Some(candidate) = &found.candidate {
+            let rank = context.data.evictor.rank(candidate);
+            let limit = context.data.evictor.limit(step.scope)?;
+            if limit.selects(candidate.order, rank) {
+                let selects_any = limit.selects_any();
+                outcome =
+                    Some(evict(context, candidate, selects_any, now_ms).unwrap_or_else(|error| {
+                        error.log_or_exit("cannot read a record to evict it");
+                        Outcome::Blocked
+                    }));
+            }
+        }
         is_blocked |= outcome == Some(Outcome::Blocked);
         let is_evicted = outcome == Some(Outcome::Removed);
-        context.data.evictor.advance(scanned.scope, found, is_evicted, scanned.written);
+        context.data.evictor.limit(step.scope)?.advance(&step, &found, is_evicted);
     }
-    if scanned.ends_lap {
-        context.data.evictor.end_lap(scanned.scope, scanned.written);
-    }
-    is_blocked
+    context.data.evictor.limit(step.scope)?.end_step(step, n_bytes, since_boot());
+    Some(is_blocked)
 }
 
 /// Removes a key if a client could do so now, and no write since the scan has saved it. With
 /// `selects_any`, only the loss of its TTL does that.
-pub(super) fn evict(
-    context: &mut TaskContext<'_>,
-    candidate: &Candidate,
-    selects_any: bool,
-    now_ms: u64,
-) -> Outcome {
-    try_evict(context, candidate, selects_any, now_ms).unwrap_or_else(|error| {
-        error.log_or_exit("cannot read a record to evict it");
-        Outcome::Blocked
-    })
-}
-
-fn try_evict(
+fn evict(
     context: &mut TaskContext<'_>,
     candidate: &Candidate,
     selects_any: bool,

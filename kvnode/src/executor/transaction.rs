@@ -43,7 +43,7 @@ use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite};
-use crate::eviction::{Evictor, Quotas};
+use crate::eviction::Evictor;
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
 use provisional_ttls::ProvisionalTtls;
@@ -77,7 +77,6 @@ pub(super) struct ShardData {
     pub(super) max_buffer_bytes: usize,
     pub(super) stats: Stats,
     pub(super) evictor: Evictor,
-    pub(super) quotas: Quotas,
     pub(super) broker: Broker,
     pub(super) journal: Journal,
     pub(super) waiters: Waiters,
@@ -108,10 +107,13 @@ impl ShardData {
         keys: &[RecordKey],
         growth: Growth,
     ) -> Result<(), CommandError> {
-        if self.quotas.is_empty() {
+        if self.evictor.quotas.is_empty() {
             return Ok(());
         }
-        self.quotas.refusal(keys, growth).map_or(Ok(()), |text| Err(CommandError::limit(text)))
+        self.evictor
+            .quotas
+            .refusal(keys, growth)
+            .map_or(Ok(()), |text| Err(CommandError::limit(text)))
     }
 
     #[inline]
@@ -120,7 +122,7 @@ impl ShardData {
             Growth::None => true,
             Growth::Incidental => !self.writer.store().is_disk_exhausted(),
             // Such a write would have waited if the disk had been short of space a moment ago.
-            Growth::Data if self.evictor.expects_space() => {
+            Growth::Data if self.evictor.shard.expects_space() => {
                 !self.writer.store().is_disk_exhausted()
             }
             Growth::Data => !self.writer.store().is_disk_full(),
@@ -250,7 +252,7 @@ impl<'a> Transaction<'a> {
         self.change = Change::Content;
         self.counts_hits = false;
         if matches!(spec.id, Id::RingkvInsert | Id::RingkvLoad | Id::Restore) {
-            self.data.evictor.record_bulk_load(self.now_ms);
+            self.data.evictor.shard.record_bulk_load(self.now_ms);
         }
         let touches = self.context.touches_keys(spec);
         // A command that is rehearsed or abandoned will run again.
@@ -465,11 +467,8 @@ impl<'a> Transaction<'a> {
             }
         }
         self.data.missing.written(key.point());
-        if self.data.evictor.is_enabled() {
+        if self.data.evictor.has_limits() {
             self.data.evictor.record_op(&op);
-        }
-        if !self.data.quotas.is_empty() {
-            self.data.quotas.record_op(&op);
         }
         if let Some(written) = &mut self.data.written_points {
             written.push(key.point());

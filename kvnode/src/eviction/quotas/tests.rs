@@ -1,7 +1,7 @@
 use store::RecordHeader;
 
 use super::*;
-use crate::eviction::Policies;
+use crate::eviction::{Candidate, Evictor, Policies};
 
 const KEY_BYTES: u64 = 1_000;
 const LIMIT_BYTES: u64 = 1_000 * KEY_BYTES;
@@ -28,10 +28,10 @@ fn a_limit_outlasts_the_polls_of_routers_that_lack_it_only_for_a_while() {
 fn databases_take_turns_until_they_are_measured() {
     let mut quotas = Quotas::default();
     quotas.update(&[quota(1), quota(4)], uncounted, Duration::ZERO);
-    let turns = [(); 3].map(|()| quotas.next_step(Duration::ZERO).unwrap().0);
-    assert_eq!(turns, [1, 4, 1]);
-    for database in [1, 4] {
-        quotas.get_mut(database).unwrap().end_step(0, None, Duration::ZERO);
+    let steps = [(); 3].map(|()| quotas.next_step(Duration::ZERO).unwrap());
+    for (database, step) in [1, 4, 1].into_iter().zip(steps) {
+        assert_eq!(step.scope, ScanScope::Database(database));
+        quotas.get_mut(database).unwrap().end_step(step, 0, Duration::ZERO);
     }
     assert!(quotas.next_step(Duration::from_secs(60)).is_none());
 }
@@ -64,20 +64,20 @@ impl Shard {
 
     /// Starts a lap or goes on with one, if the shard needs that, and ends it.
     fn run_lap(&mut self) -> bool {
-        if self.quotas.next_step(self.now).is_none() {
-            return false;
-        }
+        let Some(step) = self.quotas.next_step(self.now) else { return false };
         let evictor = Evictor::new(Policies::default(), 0);
         let limited = self.quotas.get_mut(0).unwrap();
         self.keys.retain(|expiry_ms| {
             let header = RecordHeader { expiry_ms: Some(*expiry_ms), ..RecordHeader::FLUSHED };
             let key = RecordKey::new(&expiry_ms.to_be_bytes());
             let candidate = Candidate { key, header, order: Order::Expiry };
-            let is_evicted = limited.selects(&candidate, &evictor);
-            limited.advance(DatabaseSize::of(KEY_BYTES, true), is_evicted);
+            let is_evicted = limited.selects(candidate.order, evictor.rank(&candidate));
+            let point = candidate.key.point();
+            let found = Found { point, n_bytes: KEY_BYTES, candidate: Some(candidate) };
+            limited.advance(&step, &found, is_evicted);
             !is_evicted
         });
-        limited.end_step(0, None, self.now);
+        limited.end_step(step, 0, self.now);
         true
     }
 

@@ -16,8 +16,8 @@ use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, Flushes, RecordKey, TransactionRecord};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::eviction::Lane;
 use crate::executor::eviction::{ScanResult, ScanStep};
-use crate::executor::quotas::{QuotaScan, QuotaStep};
 use crate::executor::range_table::Claims;
 use crate::executor::traffic::RecentLoad;
 use crate::executor::{Bookmark, CaptureQueue, Collected, Expired, RangeTable};
@@ -134,18 +134,14 @@ pub(crate) enum DatabaseRequest {
 pub(crate) enum EvictionRequest {
     /// Sets the size of the data to stay below, in bytes.
     SetLimit(u64),
-    /// Responds as soon as the scan should take its next step.
-    NextStep(oneshot::Sender<ScanStep>),
+    /// Responds as soon as the scanner of a lane should take its next step.
+    NextStep(Lane, oneshot::Sender<ScanStep>),
     /// Evicts some of the keys that a step has found.
     Evict {
         scanned: ScanResult,
         /// Receives whether any key has stayed only because it cannot be written now.
         is_blocked: oneshot::Sender<bool>,
     },
-    /// Like `NextStep`, for the scan of the databases that have a limit.
-    NextQuotaStep(oneshot::Sender<QuotaStep>),
-    /// Like `Evict`, for that scan.
-    EndQuotaStep { scan: QuotaScan, is_blocked: oneshot::Sender<bool> },
 }
 
 /// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.

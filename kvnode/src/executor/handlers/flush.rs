@@ -44,7 +44,7 @@ impl Executor {
         self.data.watched_streams.clear();
         let flush = Flushes::new(scope, ranges, self.data.clock.next_version());
         let batch = self.data.writer.add_flushes(&flush);
-        self.data.quotas.record_flush(|database| scope.includes(database, &[]));
+        self.data.evictor.quotas.record_flush(|database| scope.includes(database, &[]));
         if !matches!(scope, Scope::Database(DATABASES..)) {
             let databases = (0..DATABASES).filter(|database| scope.includes(*database, &[]));
             self.data.writer.note_flushed(databases.collect());

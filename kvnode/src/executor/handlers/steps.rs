@@ -168,7 +168,7 @@ impl Executor {
     /// Refuses an attempt that may write to a database whose writers must wait. At the first lock,
     /// the router can still run the rest of its batch without the requests for that slot.
     fn check_pace(&self, lock: &Lock) -> Result<(), NotRun> {
-        let quotas = &self.data.quotas;
+        let quotas = &self.data.evictor.quotas;
         if quotas.is_empty() || lock.mode != LockMode::Exclusive || lock.ticket.is_some() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::eviction::{Policies, ScanScope};
-use crate::eviction_scan::{Cursors, EvictionScan};
+use crate::eviction::{Lane, Limit as _, Policies, ScanScope};
+use crate::eviction_scan::EvictionScan;
 
 const LIMIT_BYTES: u64 = 100_000;
 
@@ -8,7 +8,6 @@ const LIMIT_BYTES: u64 = 100_000;
 struct Cache {
     shard: Fixture,
     scan: EvictionScan,
-    cursors: Cursors,
     /// The number of keys that the scan of the cache has passed.
     n_scanned: usize,
 }
@@ -25,7 +24,7 @@ impl Cache {
         let clock = shard.executor.data.clock.clone();
         let requests = tokio::sync::mpsc::unbounded_channel().0;
         let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
-        let mut cache = Self { shard, scan, cursors: Cursors::default(), n_scanned: 0 };
+        let mut cache = Self { shard, scan, n_scanned: 0 };
         cache.set_limit(LIMIT_BYTES);
         cache
     }
@@ -38,9 +37,11 @@ impl Cache {
     fn scan(&mut self) -> Option<ScanResult> {
         self.shard.sync();
         let (sender, mut step) = oneshot::channel();
-        self.shard.executor.control(ControlRequest::Eviction(EvictionRequest::NextStep(sender)));
-        let scanned = self.scan.step(&step.try_recv().ok()?, &mut self.cursors).0;
-        if scanned.scope == ScanScope::Others {
+        self.shard
+            .executor
+            .control(ControlRequest::Eviction(EvictionRequest::NextStep(Lane::Shard, sender)));
+        let scanned = self.scan.step(&step.try_recv().ok()?).0;
+        if scanned.step.scope == ScanScope::Others {
             self.evict(scanned);
             return self.scan();
         }
@@ -69,7 +70,7 @@ impl Cache {
     /// Measures the keys, lowers the limit below their size, and scans them again.
     fn scan_over_limit(&mut self) -> ScanResult {
         self.set_limit(LIMIT_BYTES);
-        self.shard.executor.data.evictor.measure_again();
+        self.shard.executor.data.evictor.measure_again(Duration::ZERO);
         self.settle();
         self.set_limit(1);
         self.scan().unwrap()
@@ -154,7 +155,7 @@ fn a_key_that_loses_its_ttl_stays_even_if_any_key_is_evicted() {
     let mut cache = Cache::new("volatile-ttl");
     cache.shard.call("SET k v EX 100");
     let mut scanned = cache.scan_over_limit();
-    while !cache.shard.executor.data.evictor.selects_any() {
+    while !cache.shard.executor.data.evictor.shard.selects_any() {
         cache.shard.time.advance(2);
         cache.shard.call("EXPIRE k 100");
         cache.evict(scanned);
@@ -266,7 +267,7 @@ fn a_step_passes_a_bounded_number_of_removed_keys() {
     let mut cache = Cache::on(Fixture::with_store(store, Arc::default(), START_MS), "allkeys-lru");
     for ends_lap in [false, true] {
         let scanned = cache.scan().unwrap();
-        assert_eq!((scanned.found.len(), scanned.ends_lap), (0, ends_lap));
+        assert_eq!((scanned.found.len(), scanned.step.after.is_none()), (0, ends_lap));
         cache.evict(scanned);
     }
 }

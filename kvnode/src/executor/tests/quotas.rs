@@ -6,6 +6,7 @@ use shard_api::view::watch_changes;
 
 use super::transactions::lock_of;
 use super::*;
+use crate::eviction::Lane;
 use crate::eviction_scan::EvictionScan;
 
 const LIMIT_BYTES: u64 = 100_000;
@@ -41,19 +42,21 @@ impl Limited {
         assert!(matches!(outcome, CommandOutcome::WatchView(..)));
     }
 
-    fn next_step(&mut self) -> Option<QuotaStep> {
+    fn next_step(&mut self) -> Option<ScanStep> {
         self.shard.sync();
         let (sender, mut step) = oneshot::channel();
-        let request = EvictionRequest::NextQuotaStep(sender);
+        let request = EvictionRequest::NextStep(Lane::Databases, sender);
         self.shard.executor.control(ControlRequest::Eviction(request));
-        self.shard.executor.idle_quota_scan = None;
         step.try_recv().ok()
     }
 
     /// Takes a step of the scan, and returns whether the shard has needed one.
     fn step(&mut self) -> bool {
         let Some(step) = self.next_step() else { return false };
-        self.shard.executor.end_quota_step(self.scan.quota_step(step).0);
+        let scanned = self.scan.step(&step).0;
+        self.shard.control(|is_blocked| {
+            ControlRequest::Eviction(EvictionRequest::Evict { scanned, is_blocked })
+        });
         true
     }
 
@@ -146,7 +149,7 @@ fn a_cache_evicts_its_own_least_recently_used_keys() {
 #[test]
 fn an_evicted_collection_counts_whole() {
     let mut limited = Limited::new("allkeys-lru");
-    limited.shard.executor.data.quotas = Quotas::default();
+    limited.shard.executor.data.evictor.quotas.remove([0].into_iter().collect());
     // Each list takes more than one step of the scan, and together they exceed the limit.
     let elements = format!(" {}", "v".repeat(1_000)).repeat(700);
     for number in 0..12 {
@@ -158,7 +161,7 @@ fn an_evicted_collection_counts_whole() {
     limited.poll(DatabaseSize::default());
     while limited.step() {}
     assert!((2..=4).contains(&limited.n_evicted()), "{}", limited.n_evicted());
-    let size = limited.shard.executor.data.quotas.sizes()[&0];
+    let size = limited.shard.executor.data.evictor.quotas.sizes()[&0];
     assert!(size.bytes >= (12 - limited.n_evicted()) * 700_000, "{size:?}");
 }
 
@@ -167,7 +170,7 @@ fn a_collection_is_judged_once_at_its_whole_size() {
     let mut limited = Limited::new("allkeys-lru");
     limited.shard.call(&format!("RPUSH list{}", " 0123456789".repeat(1_000)));
     let step = limited.next_step().expect("a step");
-    let found = limited.scan.quota_step(step).0.scanned.found;
+    let found = limited.scan.step(&step).0.found;
     let sizes: Vec<u64> = found.iter().map(|it| it.n_bytes).collect();
     assert!(sizes.len() == 1 && sizes[0] > 10_000, "{sizes:?}");
 }
@@ -212,7 +215,7 @@ fn the_first_poll_of_a_connection_keeps_the_limits() {
     let quota =
         Quota { database: 2, max_bytes: 1, n_shards: 1, elsewhere: DatabaseSize::of(1, false) };
     // This limit was last confirmed when the machine started.
-    limited.shard.executor.data.quotas.update(
+    limited.shard.executor.data.evictor.quotas.update(
         &[quota],
         |_| DatabaseSize::default(),
         Duration::ZERO,
