@@ -29,7 +29,8 @@ pub use prune::Pruner;
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
 /// Limits the time spent under the commit lock, because checking an entry may wait for the disk.
-const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
+/// Writes wait for that lock, and so do the reads that follow them on a router's connection.
+const MAX_PRUNE_TIME: Duration = Duration::from_millis(1);
 /// A step passes at most this many removed entries.
 const MAX_STEP_REMOVED: usize = 16_384;
 /// A step ends after this many reads from the disk.
