@@ -209,7 +209,7 @@ async fn prune_when_stale(
 /// of deleted keys. Without writes, there are no new ones.
 async fn prune_periodically(store: Store, drain: DrainToken) {
     let mut n_pruned_writes = None;
-    let pause = MAX_PRUNE_CHECK_PAUSE.min(store.leftover_interval());
+    let pause = MAX_PRUNE_CHECK_PAUSE.min(store.leftover_interval() / 2);
     while sleep_unless_draining(&drain, pause).await {
         let n_writes = Some(store.write_counts().total());
         if n_writes == n_pruned_writes {

@@ -9,8 +9,11 @@ use super::{BackgroundState, Shared};
 use crate::StoreError;
 use crate::tables::Verifier;
 
-/// With [`STEP_PAUSE`], this is a quarter of the budget for background reads.
-const STEP_BYTES: u64 = 8 << 20;
+/// A pass takes about this long, as far as the bounds of a step allow.
+const PASS_TIME: Duration = Duration::from_hours(6);
+/// With [`STEP_PAUSE`], the upper bound is a quarter of the pacer's rate of reads.
+const MIN_STEP_BYTES: u64 = 512 << 10;
+const MAX_STEP_BYTES: u64 = 8 << 20;
 const STEP_PAUSE: Duration = Duration::from_secs(4);
 /// The least that a read counts for, which limits the files in a step.
 const MIN_READ_BYTES: u64 = 64 << 10;
@@ -44,10 +47,11 @@ impl Scrubber {
     fn step(&mut self, shared: &Shared) -> Duration {
         self.damage
             .take_if(|it| matches!(it, StoreError::Unreadable { path, .. } if !path.exists()));
+        let step_bytes = step_bytes(shared.tables.statistics(0).n_bytes);
         let mut n_bytes = 0;
         let mut pause = STEP_PAUSE;
-        while n_bytes < STEP_BYTES {
-            match shared.tables.verify(&mut self.verifier, STEP_BYTES - n_bytes) {
+        while n_bytes < step_bytes {
+            match shared.tables.verify(&mut self.verifier, step_bytes - n_bytes) {
                 Ok(verified) if verified.is_pass_complete => {
                     if !std::mem::take(&mut self.has_pass_failed) {
                         self.damage = None;
@@ -59,7 +63,7 @@ impl Scrubber {
                 Err(error) => {
                     self.damage = Some(error);
                     self.has_pass_failed = true;
-                    n_bytes = STEP_BYTES;
+                    n_bytes = step_bytes;
                 }
             }
         }
@@ -68,6 +72,12 @@ impl Scrubber {
         }
         pause.max(shared.pacer.pause_after_read(n_bytes))
     }
+}
+
+/// What a step reads in a store of this size.
+fn step_bytes(store_bytes: u64) -> u64 {
+    let n_steps = PASS_TIME.as_secs() / STEP_PAUSE.as_secs();
+    (store_bytes / n_steps).clamp(MIN_STEP_BYTES, MAX_STEP_BYTES)
 }
 
 #[cfg(test)]
@@ -79,6 +89,15 @@ mod tests {
         Change, ColumnFamily, DiskEngine, Durability, Engine as _, OnFailure, ReplicaEngine as _,
         StoreConfig,
     };
+
+    #[test]
+    fn two_minutes_read_a_hundredth_of_a_large_store_at_most() {
+        let n_steps = 120 / STEP_PAUSE.as_secs();
+        for store_bytes in [1_600 << 20, 16_000 << 20, 160_000 << 20] {
+            assert!(n_steps * step_bytes(store_bytes) <= store_bytes / 100, "{store_bytes}");
+        }
+        assert_eq!([0, 64 << 30].map(step_bytes), [MIN_STEP_BYTES, MAX_STEP_BYTES]);
+    }
 
     #[test]
     fn damage_that_no_client_reads_is_reported_until_a_pass_succeeds() {

@@ -45,6 +45,7 @@ impl Pruner {
 
     /// Starts a pass once in each [interval](crate::Pipeline::leftover_interval), or continues an
     /// unfinished one. It leaves the entries that are due within that interval to the sweeper.
+    /// The first pass is due half an interval after the first call that finds other entries.
     pub fn periodic(store: Store, now_ms: u64) -> Result<Option<Self>, StoreError> {
         let interval_ms = u64::try_from(store.leftover_interval().as_millis()).unwrap_or(u64::MAX);
         let stored = store.engine.get(ColumnFamily::Meta, PROGRESS_KEY)?;
@@ -52,7 +53,16 @@ impl Pruner {
         let (started_ms, next_ms) = match progress {
             Some((started_ms, next_ms)) if next_ms < TRANSACTION_EXPIRY_MS => (started_ms, next_ms),
             Some((started_ms, _)) if started_ms.abs_diff(now_ms) < interval_ms => return Ok(None),
-            _ => (now_ms, 0),
+            Some(_) => (now_ms, 0),
+            None => {
+                let first = before(now_ms.saturating_add(interval_ms));
+                let mut entries = store.index_entries(&first, TRANSACTION_EXPIRY_MS - 1);
+                if entries.next().transpose()?.is_some() {
+                    let started_ms = Some(now_ms.saturating_sub(interval_ms / 2));
+                    Self { started_ms, ..Self::new(store) }.save_progress()?;
+                }
+                return Ok(None);
+            }
         };
         let next_ms = next_ms.max(now_ms.saturating_add(interval_ms));
         let after = Some(before(next_ms.min(TRANSACTION_EXPIRY_MS - 1)));
@@ -81,10 +91,6 @@ impl Pruner {
         let to = self.started_ms.map_or(Bound::Unbounded, |_| Bound::Excluded(&reserved[..]));
         let entries = self.store.engine.scan(ColumnFamily::Expiry, from, to);
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
-        // A store without such entries writes nothing.
-        let has_progress = self.n_steps > 0
-            || !entries.is_empty()
-            || self.store.engine.get(ColumnFamily::Meta, PROGRESS_KEY)?.is_some();
         let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
         // This first check waits for the disk without the commit lock.
         let mut stale = Vec::new();
@@ -96,7 +102,7 @@ impl Pruner {
         self.store.drop_stale(stale)?;
         self.after = last;
         self.n_steps = self.n_steps.saturating_add(1);
-        if has_progress && (self.after.is_none() || self.n_steps.is_multiple_of(STEPS_PER_SAVE)) {
+        if self.after.is_none() || self.n_steps.is_multiple_of(STEPS_PER_SAVE) {
             self.save_progress()?;
         }
         Ok(self.after.is_some())

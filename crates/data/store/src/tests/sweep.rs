@@ -98,7 +98,7 @@ fn the_periodic_pass_drops_stale_entries_and_continues_after_a_restart() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let interval_ms = store.leftover_interval().as_millis() as u64;
     let keys = Vec::from_iter((0..100).map(|n| RecordKey::new(&[n])));
-    keys.iter().zip(4 * interval_ms..).for_each(|(key, expiry_ms)| put(&store, key, expiry_ms));
+    keys.iter().zip(8 * interval_ms..).for_each(|(key, expiry_ms)| put(&store, key, expiry_ms));
     let remove = |n: usize| store.commit(&[Op::Remove(keys[n].clone())]).unwrap();
     // Runs at most this many steps of one entry, and returns how many entries are left.
     let prune = |now_ms, n_steps| {
@@ -108,7 +108,10 @@ fn the_periodic_pass_drops_stale_entries_and_continues_after_a_restart() {
     };
     remove(0);
     remove(99);
-    assert_eq!([prune(0, 70), prune(1, 40)], [Some(99), Some(98)]);
+    let due_ms = interval_ms + interval_ms / 2;
+    assert_eq!([prune(interval_ms, 100), prune(due_ms - 1, 100)], [None, None]);
+    assert_eq!([prune(due_ms, 70), prune(due_ms + 1, 40)], [Some(99), Some(98)]);
     remove(50);
-    assert_eq!([prune(interval_ms - 1, 100), prune(interval_ms, 100)], [None, Some(97)]);
+    let due_ms = due_ms + interval_ms;
+    assert_eq!([prune(due_ms - 1, 100), prune(due_ms, 100)], [None, Some(97)]);
 }
