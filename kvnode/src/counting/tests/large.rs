@@ -41,10 +41,11 @@ impl Shard {
         shard
     }
 
-    /// Counts until a round scans nothing. Returns the number of steps.
+    /// Counts until a quiet round scans nothing. Returns the number of steps.
     fn settle(&mut self) -> usize {
-        let rounds = std::iter::repeat_with(|| self.round(10 * SECOND).0);
-        rounds.take_while(|n_steps| *n_steps > 0).sum()
+        let round = || (self.round(10 * SECOND).0, self.counter.load);
+        let rounds = std::iter::repeat_with(round).take_while(|it| *it != (0, Load::Quiet));
+        rounds.map(|(n_steps, _)| n_steps).sum()
     }
 
     /// Spreads keys randomly over the first `n_slices`, and runs a round in which nothing is
