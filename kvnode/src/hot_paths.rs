@@ -58,6 +58,7 @@ impl BenchShard {
         let shard = Shard { name: "kv-0".into(), incarnation: Incarnation(1) };
         let identity = Identity { cluster: ClusterId(1), shard };
         let limits = ExecutorLimits {
+            pages_strings: true,
             documents: None,
             closed: router_protocol::settings::Closed::NONE,
             max_value_bytes: 1 << 24,

@@ -120,7 +120,8 @@ fn load_test_an_oversized_request_changes_nothing() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::start(Options::shards(3).max_value_bytes(16 << 20)).await?;
         let mut client = cluster.client().await?;
         let keys = ACCOUNTS.join(" ");
-        let grow = "table.foreach(KEYS,function(_,k)redis.call('setrange',k,ARGV[1],'x')end)";
+        let grow = "table.foreach(KEYS,function(_,k)redis.call('setrange',k,ARGV[1],'x')\
+            redis.call('bitop','not',k,k)end)";
         let refusal = client.words(&format!("EVAL {grow} 8 {keys} {LARGE_VALUE_BYTES}")).await?;
         ensure!(refusal.starts_with("-ERR") && refusal.contains("at most"), "{refusal}");
         client.require(&format!("EXISTS {keys}"), "0").await?;

@@ -13,13 +13,13 @@ use tokio::process::{Child, ChildStdout};
 use crate::local::Cluster;
 
 /// Archives a cluster to `saved`.
-struct Archiver {
+pub(crate) struct Archiver {
     child: Child,
     events: Lines<BufReader<ChildStdout>>,
 }
 
 impl Archiver {
-    fn start(cluster: &Cluster) -> Self {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
         let command = cluster.command("backup saved --follow --json --interval-seconds 2");
         let mut command = tokio::process::Command::from(command);
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
@@ -29,7 +29,7 @@ impl Archiver {
     }
 
     /// Waits for a `cut` or a `point` that is later than this call.
-    async fn next(&mut self, kind: &str) -> Value {
+    pub(crate) async fn next(&mut self, kind: &str) -> Value {
         let now_ms = SystemClock::new().unix_ms();
         let found = async {
             loop {

@@ -22,6 +22,7 @@ mod help;
 mod local;
 mod logs;
 mod notable_keys;
+mod paged_strings;
 mod plugin;
 mod recovery;
 mod reference;

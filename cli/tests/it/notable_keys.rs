@@ -13,7 +13,8 @@ const LARGE: &str = r#""secret-large\xff\\""#;
 #[test]
 fn hot_and_large_keys_are_named_in_the_status_but_not_in_metrics() {
     let cluster = Cluster::start("--shards 1 --max-value-bytes 100000");
-    assert_eq!(cluster.send_commands(&format!("SETRANGE {LARGE} 69999 x")), ":70000\r\n");
+    let fill = format!("SETRANGE {LARGE} 69999 x\r\nBITOP NOT {LARGE} {LARGE}\r\nAPPEND {LARGE} x");
+    assert_eq!(cluster.send_commands(&fill), ":70000\r\n:70000\r\n:70001\r\n");
     let reads = vec![format!("GET {HOT}"); 200].join("\r\n");
     let until_with_load = |what, condition: &dyn Fn() -> bool| {
         until(what, || {

@@ -127,6 +127,7 @@ impl Executor {
         self.data.writer.marks().outdate();
         let previous = std::mem::replace(&mut self.range_table, range_table);
         self.adapt_value_limit();
+        self.limits.pages_strings = self.range_table.version.allows(ring::Feature::PagedStrings);
         let RangeTable { ranges, hash_tags, .. } = &self.range_table;
         if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {
             self.owned.send_replace(ranges.ranges());

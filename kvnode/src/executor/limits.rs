@@ -33,6 +33,8 @@ pub(crate) struct ExecutorLimits {
     pub(crate) documents: Option<DatabaseSet>,
     /// The databases that a restore or an import is filling.
     pub(crate) closed: Closed,
+    /// Whether the cluster version allows paged strings.
+    pub(crate) pages_strings: bool,
 }
 
 impl ExecutorLimits {
@@ -50,6 +52,7 @@ impl ExecutorLimits {
             max_transaction_time: config.script_time_max,
             documents: None,
             closed: Closed::NONE,
+            pages_strings: false,
         }
     }
 
@@ -72,6 +75,7 @@ impl ExecutorLimits {
             documents: DatabaseSet::ALL,
             closed: Closed::NONE,
             allows_prefix: true,
+            pages_strings: self.pages_strings,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
             max_working_bytes: self.max_working_bytes,

@@ -14,6 +14,7 @@ mod handoff;
 mod journal;
 mod large_values;
 mod notifications;
+mod paged_strings;
 mod pages;
 mod quotas;
 mod range;
@@ -54,6 +55,7 @@ const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {
     documents: None,
     closed: router_protocol::settings::Closed::NONE,
+    pages_strings: false,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,

@@ -86,8 +86,9 @@ fn spawn(
             if reads.is_empty() {
                 return;
             }
-            thread.readers.read(&reads, &budget).await;
-            if !plan.may_need_more || round == MAX_ROUNDS || budget.is_spent() {
+            // Even GET needs more than its key if the string turns out to be paged.
+            let has_pages = thread.readers.read(&reads, &budget).await;
+            if !(plan.may_need_more || has_pages) || round == MAX_ROUNDS || budget.is_spent() {
                 return;
             }
             plan = thread.executor.borrow_mut().rehearse(&header, &command);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{StreamExt as _, stream};
-use store::{ReadMode, Store};
+use store::{Kind, ReadMode, Store};
 use tokio::sync::Semaphore;
 
 use crate::executor::{Extent, RecordRead};
@@ -80,18 +80,23 @@ impl Readers {
     }
 
     /// Waits until the records are in memory, as far as the budget allows. If one cannot be read,
-    /// its command will report that.
-    pub(super) async fn read(&self, reads: &[RecordRead], budget: &ReadBudget) {
+    /// its command will report that. Returns whether any is a page or the head of a paged string.
+    pub(super) async fn read(&self, reads: &[RecordRead], budget: &ReadBudget) -> bool {
         // One command leaves half of the readers to others.
         let n_readers = self.n_readers as usize / 2;
         let n_each = reads.len().div_ceil(n_readers).clamp(1, MAX_READS_PER_TURN);
-        let take_turn = |reads: &[RecordRead]| self.take_turn(reads.to_vec(), budget.clone());
-        let turns = stream::iter(reads.chunks(n_each));
-        turns.for_each_concurrent(n_readers, take_turn).await;
+        let turns = reads.chunks(n_each).map(|it| self.take_turn(it.to_vec(), budget.clone()));
+        let turns = stream::iter(turns).buffer_unordered(n_readers);
+        turns.fold(false, async |any, has_pages| any || has_pages).await
     }
 
-    async fn take_turn(&self, reads: Vec<RecordRead>, budget: ReadBudget) {
-        self.run(move |store| reads.iter().for_each(|read| prefetch(store, read, &budget))).await;
+    async fn take_turn(&self, reads: Vec<RecordRead>, budget: ReadBudget) -> bool {
+        let read_all = move |store: &Store| {
+            let mut has_pages = false;
+            reads.iter().for_each(|read| has_pages |= prefetch(store, read, &budget));
+            has_pages
+        };
+        self.run(read_all).await.unwrap_or(false)
     }
 
     /// Runs work on one of the threads. Returns `None` at shutdown.
@@ -118,14 +123,16 @@ pub(super) fn max_blocking_threads(budget_bytes: usize) -> usize {
     n_readers(budget_bytes) as usize + N_SPARE_THREADS
 }
 
-fn prefetch(store: &Store, read: &RecordRead, budget: &ReadBudget) {
-    if let Ok(Some(header)) = store.header(&read.key, ReadMode::Prefetch)
-        && read.extent == Extent::Whole
+/// Returns whether the record is a page or the head of a paged string.
+fn prefetch(store: &Store, read: &RecordRead, budget: &ReadBudget) -> bool {
+    let Ok(Some(header)) = store.header(&read.key, ReadMode::Prefetch) else { return false };
+    if read.extent == Extent::Whole
         && budget.spend(header.value_bytes)
         && header.value_bytes > MAX_INLINE_BYTES
     {
         try_read(store, read, ReadMode::Prefetch);
     }
+    header.kind == Kind::PagedString || read.key.as_page().is_some()
 }
 
 /// Makes a read only for its effect on the caches. Returns whether it has succeeded.

@@ -143,7 +143,9 @@ impl Transactions {
         let documents = self.thread.router.settings.documents();
         let filled = self.thread.router.settings.closed();
         let closed = if context.is_bulk { Closed::NONE } else { filled };
-        let mut request = Request::new(context, hash, body, Limits { documents, closed, ..limits });
+        let pages_strings = self.thread.allows(Feature::PagedStrings);
+        let limits = Limits { documents, closed, pages_strings, ..limits };
+        let mut request = Request::new(context, hash, body, limits);
         let size_limits = &self.thread.config.options.max_database_bytes;
         if !size_limits.is_empty() && !self.thread.is_restoring.get() {
             let shards = self.thread.router.metrics.statistics();

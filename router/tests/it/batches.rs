@@ -9,7 +9,7 @@ use router::{Config, Router};
 use testkit::{Client, TIMEOUT, until};
 
 use crate::proxy::{Cut, Proxy};
-use crate::world::{World, key_in, keys_in, part, per_key};
+use crate::world::{World, key_in, keys_in, part, per_key, store_long};
 
 /// Increments two keys. The first also gets padding, which makes its shard the home.
 const INCREMENT: &str = "redis.call('SET','{'..KEYS[1]..'}padding','x');\
@@ -295,7 +295,7 @@ fn transactions_that_exceed_the_memory_budget_together_take_turns() {
     let pairs: Vec<_> = keys_in(part(0, 3)).zip(keys_in(part(1, 3))).take(12).collect();
     let mut client = world.client();
     for (from, _) in &pairs {
-        assert_eq!(client.call(&format!("SETRANGE {from} 199999 x")), "200000");
+        store_long(&mut client, from, 200_000);
     }
     let copy = |(from, to): &(String, String)| submit(&world, &format!("COPY {from} {to}"));
     let copying: Vec<_> = pairs.iter().map(copy).collect();
@@ -322,7 +322,7 @@ fn a_read_whose_keys_separate_while_it_waits_for_memory_blocks_no_other() {
     let moving = keys_in(part(2, 3)).nth(1).unwrap();
     let [mut client, mut copying, mut queuing] = [(); 3].map(|()| world.client());
     assert_eq!(client.call(&format!("SETRANGE {long} 399999 x")), "400000");
-    assert_eq!(client.call(&format!("SETRANGE {} 199999 x", key(0))), "200000");
+    store_long(&mut client, &key(0), 200_000);
     // These two clients leave no room for the long value.
     assert_eq!(queuing.call("MULTI"), "OK");
     assert_eq!(queuing.call_with(&["SET", "k", &"x".repeat(300_000)]), "QUEUED");

@@ -6,7 +6,7 @@ use resp::commands::Id;
 use testkit::{Client, until};
 
 use crate::proxy::{Cut, Proxy};
-use crate::world::{World, key_in, part, per_key};
+use crate::world::{World, key_in, part, per_key, store_long};
 
 /// Appends to its key, and to the undeclared key in its argument if it has one.
 const APPEND: &str =
@@ -200,7 +200,7 @@ fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
     });
     let [near, far] = two_keys();
     let mut client = world.client();
-    assert_eq!(client.call(&format!("SETRANGE {near} 2000000 x")), "2000001");
+    store_long(&mut client, &near, 2_000_001);
     let read = format!("GETRANGE {near} -1 -1");
     client.send_all([
         "MULTI",

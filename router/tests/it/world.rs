@@ -52,6 +52,13 @@ pub(crate) fn key_in(range: RingRange) -> String {
 }
 
 /// A router's configuration, with timeouts that only a failing test reaches.
+/// Stores zeros and an `x` as one record of `n_bytes`, without sending that much.
+pub(crate) fn store_long(client: &mut Client, key: &str, n_bytes: usize) {
+    for line in [format!("SETRANGE {key} {} x", n_bytes - 1), format!("BITOP OR {key} {key}")] {
+        assert_eq!(client.call(&line), n_bytes.to_string());
+    }
+}
+
 fn config(source: Source) -> Config {
     Config {
         threads: 2,

@@ -16,13 +16,14 @@ use crate::rdb_input::with_checksum;
 const KEY: &[u8] = b"key";
 const MAX_BYTES: usize = 1 << 20;
 /// For each kind of tree, commands without their key that read and change it.
-const COMMANDS: [(Kind, &[&str]); 6] = [
+const COMMANDS: [(Kind, &[&str]); 7] = [
     (Kind::LargeHash, &["HGETALL", "HSCAN 0", "HINCRBY a 1", "HDEL b"]),
     (Kind::List, &["LRANGE 0 -1", "LINSERT BEFORE b c", "LREM 0 a", "RPOP 2"]),
     (Kind::Set, &["SMEMBERS", "SRANDMEMBER -3", "SADD c", "SPOP 2"]),
     (Kind::SortedSet, &["ZRANGE 0 -1", "ZRANK a", "ZCOUNT 1 2", "ZINCRBY 1 a", "ZPOPMAX 2"]),
     (Kind::Stream, &["XRANGE - +", "XPENDING g", "XAUTOCLAIM g c 0 0", "XADD MAXLEN 1 * a b"]),
     (Kind::ExpiringHash, &["HGETALL", "HRANDFIELD 2", "HSETEX EX 1 FIELDS 1 a 1", "HDEL b"]),
+    (Kind::PagedString, &["GETRANGE 1 9000", "BITPOS 0", "BITCOUNT 1 -2", "SETRANGE 3999 ab"]),
 ];
 
 /// Stores the input, after its first byte, as the head of a tree. Commands may fail on it.
@@ -84,6 +85,7 @@ impl Records {
             max_value_bytes: MAX_BYTES,
             max_reply_bytes: MAX_BYTES,
             allows_prefix: true,
+            pages_strings: true,
             work: Work::default(),
         };
         commands::run(spec, &mut ctx)

@@ -30,6 +30,7 @@ const LIMITS: Limits = Limits {
     documents: ring::DatabaseSet::ALL,
     closed: router_protocol::settings::Closed::NONE,
     allows_prefix: true,
+    pages_strings: true,
     max_value_bytes: MAX_BYTES,
     max_reply_bytes: MAX_BYTES,
     max_working_bytes: MAX_BYTES,

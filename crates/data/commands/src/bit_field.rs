@@ -1,8 +1,11 @@
 //! Pure. BITFIELD: integers of arbitrary width at arbitrary bit offsets in a string.
 
+use std::collections::BTreeMap;
+
 use resp::is_keyword;
 
 use super::bits::{bit_at, put_bit, read_offset};
+use super::stored_string::StoredString;
 use super::{
     CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
 };
@@ -72,15 +75,16 @@ impl Field {
         (self.offset + self.n_bits as usize).div_ceil(8)
     }
 
+    /// Reads the field from the bytes that it touches.
     fn read(self, bytes: &[u8]) -> i128 {
-        let bits = self.offset..self.offset + self.n_bits as usize;
+        let bits = self.offset % 8..self.offset % 8 + self.n_bits as usize;
         self.wrap(bits.fold(0, |number, bit| number << 1 | i128::from(bit_at(bytes, bit))))
     }
 
     fn write(self, bytes: &mut [u8], number: i128) {
         for index in 0..self.n_bits as usize {
             let is_set = number >> (self.n_bits as usize - 1 - index) & 1 == 1;
-            put_bit(bytes, self.offset + index, is_set);
+            put_bit(bytes, self.offset % 8 + index, is_set);
         }
     }
 }
@@ -115,7 +119,7 @@ impl Operation {
         Ok(operations)
     }
 
-    /// Applies the operation to `bytes` and returns its reply.
+    /// Applies the operation to the bytes that its field touches, and returns its reply.
     fn apply(&self, bytes: &mut [u8]) -> Reply {
         let field = self.field;
         let old = field.read(bytes);
@@ -151,12 +155,27 @@ pub(super) fn bit_field(ctx: &mut Context<'_>, read_only: bool) -> CommandResult
         return Err("ERR BITFIELD_RO only supports the GET subcommand".into());
     }
     ctx.check_length(end.unwrap_or(0))?;
-    let (value, expiry_ms) = ctx.get_string_or("")?;
-    let mut bytes = value.to_vec();
-    bytes.resize(value.len().max(end.unwrap_or(0)), 0);
-    let replies = operations.iter().map(|operation| operation.apply(&mut bytes)).collect();
-    if end.is_some() && value != bytes {
-        ctx.put(bytes, expiry_ms);
+    let string = StoredString::open(ctx)?.unwrap_or_default();
+    // The bytes that differ from the stored ones, by offset.
+    let mut changed = BTreeMap::<usize, u8>::new();
+    let mut replies = Vec::with_capacity(operations.len());
+    for operation in &operations {
+        let range = operation.field.offset / 8..operation.field.end_bytes();
+        let stored = string.read(ctx.keyspace, range.clone())?;
+        let mut bytes = stored.clone();
+        changed.range(range.clone()).for_each(|(at, byte)| bytes[at - range.start] = *byte);
+        replies.push(operation.apply(&mut bytes));
+        for (offset, (old, new)) in range.zip(stored.into_iter().zip(bytes)) {
+            if old == new {
+                changed.remove(&offset)
+            } else {
+                changed.insert(offset, new)
+            };
+        }
+    }
+    if let Some(end) = end.filter(|end| *end > string.len() || !changed.is_empty()) {
+        let patches = changed.iter().map(|(offset, byte)| (*offset, std::slice::from_ref(byte)));
+        string.write(ctx, &Vec::from_iter(patches), end)?;
     }
     Ok(Reply::Array(replies))
 }

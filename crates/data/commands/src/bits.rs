@@ -1,11 +1,13 @@
 //! Pure. SETBIT, GETBIT, BITCOUNT, BITPOS and BITOP. Bits are numbered from the most significant
 //! bit of the first byte.
 
-use std::ops::{BitAnd as _, BitOr as _, BitXor as _, Range};
+use std::ops::{BitAnd as _, BitOr as _, BitXor as _, ControlFlow, Range};
 
+use bytes::Bytes;
 use resp::is_keyword;
 
-use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, parse_integer};
+use super::stored_string::{StoredString, WholeStrings};
+use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, parse_integer};
 
 /// Limits the bytes that one BITOP processes, to keep it within tens of milliseconds.
 const MAX_OPERATION_BYTES: usize = 64 << 20;
@@ -44,22 +46,21 @@ pub(super) fn set_bit(ctx: &mut Context<'_>) -> CommandResult {
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
     ctx.check_length(offset / 8 + 1)?;
-    let (value, expiry_ms) = ctx.get_string_or("")?;
-    let old = bit_at(&value, offset);
+    let (string, index) = (StoredString::open(ctx)?.unwrap_or_default(), offset / 8);
+    let mut byte = string.read(ctx.keyspace, index..index + 1)?;
+    let old = bit_at(&byte, offset % 8);
     // A write that changes nothing would abort WATCH and send events, unlike in Redis.
-    if old == bit && offset / 8 < value.len() {
-        return Ok(Reply::flag(old));
+    if old != bit || index >= string.len() {
+        put_bit(&mut byte, offset % 8, bit);
+        string.write(ctx, &[(index, &byte)], index + 1)?;
     }
-    let mut new = value.to_vec();
-    new.resize(value.len().max(offset / 8 + 1), 0);
-    put_bit(&mut new, offset, bit);
-    ctx.put(new, expiry_ms);
     Ok(Reply::flag(old))
 }
 
 pub(super) fn get_bit(ctx: &mut Context<'_>) -> CommandResult {
     let offset = read_offset(ctx.arg(2), 1)?;
-    Ok(Reply::flag(bit_at(&ctx.get_string_or("")?.0, offset)))
+    let (string, index) = (StoredString::open(ctx)?.unwrap_or_default(), offset / 8);
+    Ok(Reply::flag(bit_at(&string.read(ctx.keyspace, index..index + 1)?, offset % 8)))
 }
 
 /// Converts inclusive byte or bit indexes to a bit range. Negative indexes count from the end.
@@ -105,6 +106,16 @@ fn find_bit(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
     before.chain(rest).find(|bit| bit_at(bytes, *bit) == wanted)
 }
 
+/// The bytes that a range of bits touches.
+const fn bytes_of(bits: &Range<usize>) -> Range<usize> {
+    bits.start / 8..bits.end.div_ceil(8)
+}
+
+/// Those of `bits` that lie in `piece`, relative to its `offset` in bytes. There must be some.
+fn bits_within(bits: &Range<usize>, offset: usize, piece: &[u8]) -> Range<usize> {
+    bits.start.saturating_sub(offset * 8)..(bits.end - offset * 8).min(piece.len() * 8)
+}
+
 /// Combines `result` with `other`. The shorter of the two is padded with zeros.
 fn combine(result: &mut Vec<u8>, other: &[u8], operation: impl Fn(u8, u8) -> u8) {
     result.resize(other.len().max(result.len()), 0);
@@ -122,11 +133,16 @@ pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
         _ => return Err(SYNTAX_ERROR.into()),
     };
     let in_bits = is_in_bits(ctx.command.arg(4))?;
-    let (value, _) = ctx.get_string_or("")?;
+    let string = StoredString::open(ctx)?.unwrap_or_default();
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Integer(0));
     }
-    Ok(Reply::count(count_ones(&value, bits_between(value.len(), start, end, in_bits))))
+    let (bits, mut n_ones) = (bits_between(string.len(), start, end, in_bits), 0);
+    string.visit(ctx.keyspace, bytes_of(&bits), |offset, piece| {
+        n_ones += count_ones(piece, bits_within(&bits, offset, piece));
+        ControlFlow::Continue(())
+    })?;
+    Ok(Reply::count(n_ones))
 }
 
 pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
@@ -142,12 +158,23 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
     let start = if n_args > 3 { ctx.integer(3)? } else { 0 };
     let in_bits = is_in_bits(ctx.command.arg(5))?;
     let end = if n_args > 4 { ctx.integer(4)? } else { -1 };
-    let Some(value) = ctx.get_string()?.map(|entry| entry.value) else {
+    let Some(string) = StoredString::open(ctx)? else {
         return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
     };
-    let bits = bits_between(value.len(), start, end, in_bits);
+    let bits = bits_between(string.len(), start, end, in_bits);
     let Range { start, end } = bits;
-    if let Some(index) = find_bit(&value, bits, wanted) {
+    // The first bit that has not been examined. If no piece starts there, it is a zero.
+    let (mut found, mut next) = (None, start);
+    string.visit(ctx.keyspace, bytes_of(&bits), |offset, piece| {
+        if !wanted && next < offset * 8 {
+            return ControlFlow::Break(());
+        }
+        let within = bits_within(&bits, offset, piece);
+        next = offset * 8 + within.end;
+        found = find_bit(piece, within, wanted).map(|bit| offset * 8 + bit);
+        if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if let Some(index) = found.or_else(|| (!wanted && next < end).then_some(next)) {
         return Ok(Reply::count(index));
     }
     // Without an explicit end, the value is treated as padded with zeros.
@@ -168,10 +195,11 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     };
     let Some((target, sources)) = ctx.keys.split_first() else { return Err(SYNTAX_ERROR.into()) };
     let (mut result, mut n_processed_bytes) = (Vec::new(), 0);
+    let mut strings = WholeStrings::default();
     for (number, key) in sources.iter().enumerate() {
         let value = match ctx.keyspace.get(key)? {
-            Some(entry) if entry.kind != Kind::String => return Err(CommandError::WrongType),
-            entry => entry.map(|entry| entry.value).unwrap_or_default(),
+            Some(entry) => strings.read(ctx.keyspace, key, entry)?,
+            None => Bytes::new(),
         };
         n_processed_bytes += value.len().max(result.len());
         if n_processed_bytes > MAX_OPERATION_BYTES {
@@ -179,11 +207,12 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
             return Err(CommandError::limit(text));
         }
         if number == 0 {
-            result = value.to_vec();
+            result = value.into();
         } else {
             apply(&mut result, &value);
         }
     }
+    strings.finish()?;
     if ctx.command.arg_is(1, "NOT") {
         result.iter_mut().for_each(|byte| *byte = !*byte);
     }

@@ -1,4 +1,4 @@
-//! Pure. Stores a list, set, sorted set, stream or large hash as a [`Tree`] (ADR 30).
+//! Pure. Stores a list, set, sorted set, stream, large hash or paged string as a [`Tree`] (ADR 30).
 //!
 //! A command opens a [`Collection`], works on it, and saves it. Nothing that a key reaches is
 //! written before that, so a command that fails halfway has changed nothing. A command that changes
@@ -9,6 +9,7 @@
 
 mod batch;
 mod build;
+mod chunks;
 mod combine;
 mod garbage;
 mod head;
@@ -28,6 +29,7 @@ use super::{CommandError, Context, Entry, Keyspace, Value};
 pub(crate) use batch::Batch;
 pub use btree::{Builder, Direction, Found};
 pub(crate) use build::{Loader, Sorter};
+pub(crate) use chunks::{PagedString, Patch, read_whole};
 pub(crate) use combine::{Cursor, Occurrence, Operation, combine, count_shared};
 pub use garbage::{collect_list, nominate, preview_list};
 pub use head::{Head, PageExtent};
@@ -134,7 +136,7 @@ impl Collection {
         self.is_changed
     }
 
-    /// Whether the key existed when it was opened. Only a stream can exist and be empty.
+    /// Whether the key existed when it was opened. Only a stream or a string can be empty then.
     pub const fn exists(&self) -> bool {
         self.exists
     }
@@ -365,8 +367,8 @@ impl Collection {
         Pages { keyspace, range: PageRange::new(self.key.point(), self.head.generation) }
     }
 
-    /// Writes the changes, if there are any. An empty collection is deleted, unless it is a stream.
-    /// Fails, before writing anything, only if the cluster cannot store collections yet.
+    /// Writes the changes, if there are any. An empty collection is deleted, but not a stream or a
+    /// string. Fails, before writing anything, only if the cluster cannot store collections yet.
     pub fn save(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.is_changed { self.write(ctx.keyspace).map(drop) } else { Ok(()) }
     }
@@ -401,7 +403,7 @@ impl Collection {
     /// Returns the range of the collection's pages, if it has any.
     fn write(self, keyspace: &mut dyn Keyspace) -> Result<Option<PageRange>, CommandError> {
         let Self { key, kind, expiry_ms, mut head, has_owner_page, .. } = self;
-        let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
+        let is_deleted = head.tree.is_empty() && !matches!(kind, Kind::Stream | Kind::PagedString);
         head.tree.split_root()?;
         let has_pages = head.tree.has_pages();
         let is_new = has_pages && head.generation == 0;

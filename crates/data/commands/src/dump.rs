@@ -19,7 +19,7 @@ use super::collection::Collection;
 use super::hash::tree;
 use super::{
     CommandError, CommandResult, Context, Entry, Kind, NOT_AN_INTEGER, RAISE_VALUE_LIMIT, Reply,
-    SYNTAX_ERROR, Value, hash, parse_integer,
+    SYNTAX_ERROR, Value, hash, parse_integer, whole_string,
 };
 
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
@@ -29,7 +29,9 @@ const BUSY_KEY: &str = "BUSYKEY Target key name already exists.";
 pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let Some(entry) = ctx.entry()? else { return Ok(Reply::Null) };
     let value = match entry.kind {
-        Kind::String => rdb::Value::String(entry.value),
+        Kind::String | Kind::PagedString => {
+            rdb::Value::String(whole_string(ctx.keyspace, ctx.key, entry)?)
+        }
         Kind::Hash => rdb::Value::Hash(hash::decode(&entry.value).ok_or(hash::DAMAGED)?),
         Kind::Json => rdb::Value::Json(entry.value),
         Kind::LargeHash

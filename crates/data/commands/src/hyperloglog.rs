@@ -5,9 +5,9 @@ mod format;
 mod sketch;
 
 use resp::commands::Id;
-use store::{Kind, RecordKey};
+use store::RecordKey;
 
-use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
+use crate::{CommandError, CommandResult, Context, Reply, not_a_command, whole_string};
 use format::{Encoding, Stored};
 use sketch::{Sketch, estimate, register_of};
 
@@ -24,11 +24,8 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
 }
 
 fn load(ctx: &mut Context<'_>, key: &RecordKey) -> Result<Option<Stored>, CommandError> {
-    match ctx.keyspace.get(key)? {
-        Some(entry) if entry.kind == Kind::String => Ok(Some(Stored::parse(&entry.value)?)),
-        Some(_) => Err(CommandError::WrongType),
-        None => Ok(None),
-    }
+    let Some(entry) = ctx.keyspace.get(key)? else { return Ok(None) };
+    Ok(Some(Stored::parse(&whole_string(ctx.keyspace, key, entry)?)?))
 }
 
 /// Writes the command's first key, and keeps its TTL.

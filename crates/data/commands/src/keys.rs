@@ -5,7 +5,7 @@ use resp::redis::parse_database;
 use resp::{Command, is_keyword};
 
 use super::collection::{self, relocate};
-use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
+use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR};
 
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
@@ -76,7 +76,12 @@ fn copy_record(
     if !replace && ctx.exists(destination)? && ctx.exists(ctx.key)? {
         return Ok(CopyOutcome::TargetExists);
     }
-    let Some(entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
+    let Some(mut entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
+    let keeps_pages = !keep_source && ctx.key.point().slot() == destination.point().slot();
+    if entry.kind == Kind::PagedString && !keeps_pages {
+        // As one record, it is exempt from the limit on copying collections.
+        entry = ctx.ordinary_string(entry)?;
+    }
     if keep_source {
         collection::copy(ctx.keyspace, ctx.key, entry, destination)?;
     } else {

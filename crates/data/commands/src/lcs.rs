@@ -6,7 +6,8 @@ use bytes::Bytes;
 use resp::is_keyword;
 
 use super::{
-    CommandError, CommandResult, Context, Kind, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
+    CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
+    whole_string,
 };
 
 /// Limits the product of the string lengths, to keep LCS within tens of milliseconds and 64 MiB.
@@ -109,10 +110,11 @@ pub(super) fn lcs(ctx: &mut Context<'_>) -> CommandResult {
     let mut strings = Vec::with_capacity(2);
     for key in ctx.keys {
         match ctx.keyspace.get(key)? {
-            Some(entry) if entry.kind != Kind::String => {
+            Some(entry) if !entry.kind.is_string() => {
                 return Err("ERR The specified keys must contain string values".into());
             }
-            entry => strings.push(entry.map(|entry| entry.value).unwrap_or_default()),
+            Some(entry) => strings.push(whole_string(ctx.keyspace, key, entry)?),
+            None => strings.push(Bytes::new()),
         }
     }
     let options = Options::parse(ctx)?;

@@ -26,6 +26,7 @@ mod set;
 mod slice;
 mod sort;
 mod sorted_set;
+mod stored_string;
 mod stream;
 mod string;
 mod versioned;
@@ -37,6 +38,8 @@ use resp::commands::Id;
 use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
+
+use stored_string::whole_string;
 
 pub use available::count_available;
 pub use chunk::{Chunk, ChunkKind};
@@ -178,6 +181,8 @@ pub struct Context<'a> {
     /// Whether a read of a stream may return only its first entries, if the others would exceed a
     /// limit. That is wrong in a script or MULTI, which goes on as if it had them all.
     pub allows_prefix: bool,
+    /// Whether the cluster version allows turning a string into a paged one.
+    pub pages_strings: bool,
     /// The work on collections that the command has done so far.
     pub work: collection::Work,
 }
@@ -270,16 +275,20 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Reads the first key, which must hold a string.
+    /// Reads the first key, which must hold a string. A paged one is returned as an ordinary one,
+    /// so the entry's header may not be the stored one.
     fn get_string(&mut self) -> Result<Option<Entry>, CommandError> {
-        self.entry_of(Kind::String)
-    }
-
-    fn entry_of(&mut self, kind: Kind) -> Result<Option<Entry>, CommandError> {
         match self.entry()? {
-            Some(entry) if entry.kind != kind => Err(CommandError::WrongType),
+            Some(entry) if entry.kind != Kind::String => self.ordinary_string(entry).map(Some),
             entry => Ok(entry),
         }
+    }
+
+    /// Turns the first key's record into that of an ordinary string. Fails if it has another type.
+    fn ordinary_string(&mut self, entry: Entry) -> Result<Entry, CommandError> {
+        let Entry { expiry_ms, version, .. } = entry;
+        let value = whole_string(self.keyspace, self.key, entry)?;
+        Ok(Entry { kind: Kind::String, value, expiry_ms, version })
     }
 
     /// Reads the first key's string value and expiry, with a default value if the key is missing.

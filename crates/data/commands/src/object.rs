@@ -66,7 +66,7 @@ fn encoding(ctx: &mut Context<'_>, header: RecordHeader) -> Result<&'static str,
         Kind::List => "quicklist",
         Kind::SortedSet => "skiplist",
         Kind::Stream => "stream",
-        Kind::Json => "raw",
+        Kind::Json | Kind::PagedString => "raw",
         Kind::Hash => {
             let fields = hash::decode(&value()?).unwrap_or_default();
             let (max_fields, max_field_bytes) = LISTPACK_LIMITS;

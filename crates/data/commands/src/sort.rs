@@ -9,7 +9,7 @@ use store::{Kind, MAX_KEY_BYTES};
 
 use super::collection::{Builder, Collection, Direction, member_of};
 use super::sorted_set::{self, layout::n_members, parse_score};
-use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, hash};
+use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, hash, whole_string};
 
 const NOT_COLOCATED: &str = "CROSSSLOT the BY and GET patterns of SORT read other keys, so they \
     need a colocated database; use `ringkv local --colocate-db N` or spec.colocatedDatabases";
@@ -177,11 +177,12 @@ fn look_up(
     };
     let key = resolve_key(&name)?;
     let Some(entry) = ctx.keyspace.get(&key)? else { return Ok(None) };
-    ctx.work.read(0, entry.value.len())?;
-    match field {
-        Some(field) => hash::field_in(ctx, &key, entry, field),
-        None => Ok((entry.kind == Kind::String).then_some(entry.value)),
+    if field.is_none() && entry.kind.is_string() {
+        let value = whole_string(ctx.keyspace, &key, entry)?;
+        return ctx.work.read(0, value.len()).map(|()| Some(value));
     }
+    ctx.work.read(0, entry.value.len())?;
+    field.map_or(Ok(None), |field| hash::field_in(ctx, &key, entry, field))
 }
 
 fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {

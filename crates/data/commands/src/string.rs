@@ -7,8 +7,10 @@ use resp::is_keyword;
 use super::expiry::{
     AT_MILLISECONDS, AT_SECONDS, ExpiryFormat, MILLISECONDS, SECONDS, read_expiry,
 };
+use super::stored_string::WholeStrings;
 use super::{
-    CommandError, CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, keys, parse_integer,
+    CommandError, CommandResult, Context, Entry, Reply, SYNTAX_ERROR, keys, parse_integer,
+    whole_string,
 };
 
 const NO_DIGESTS: &str = "ERR ringkv does not support IFDEQ and IFDNE; use IFEQ or IFNE";
@@ -36,8 +38,8 @@ impl Comparison {
     }
 
     /// A missing key differs from every value.
-    fn holds(self, ctx: &Context<'_>, entry: Option<&Entry>) -> bool {
-        entry.is_some_and(|entry| entry.value == ctx.arg(self.index)) == self.wants_equal
+    fn holds(self, ctx: &Context<'_>, value: Option<&Bytes>) -> bool {
+        value.is_some_and(|value| value == ctx.arg(self.index)) == self.wants_equal
     }
 }
 
@@ -128,6 +130,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     }
     let returned = if reads_value { ctx.get_string()? } else { None };
     let old = if reads_value { returned.as_ref().map(Entry::header) } else { ctx.header()? };
+    let returned = returned.map(|entry| entry.value);
     let refused = !options.allow(old.is_some())
         || options.comparison.is_some_and(|comparison| !comparison.holds(ctx, returned.as_ref()));
     if !refused {
@@ -135,7 +138,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
         ctx.put_unless_expired(value, expiry_ms.or(kept));
     }
     Ok(match (options.get, refused) {
-        (true, _) => Reply::value(returned.map(|entry| entry.value)),
+        (true, _) => Reply::value(returned),
         (false, true) => Reply::Null,
         (false, false) => Reply::Ok,
     })
@@ -180,21 +183,22 @@ pub(super) fn del_ex(ctx: &mut Context<'_>) -> CommandResult {
         _ => return Err(arity_error("delex").into()),
     }
     let Some(entry) = ctx.entry()? else { return Ok(Reply::flag(false)) };
-    if entry.kind != Kind::String {
+    if !entry.kind.is_string() {
         return Err("ERR Key should be of string type if conditions are specified".into());
     }
     let comparison = Comparison::parse(ctx, 2)?;
     let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
-    Ok(remove_if(ctx, &entry, comparison))
+    let value = whole_string(ctx.keyspace, ctx.key, entry)?;
+    Ok(remove_if(ctx, &value, comparison))
 }
 
 pub(super) fn del_if_eq(ctx: &mut Context<'_>) -> CommandResult {
     let Some(entry) = ctx.get_string()? else { return Ok(Reply::flag(false)) };
-    Ok(remove_if(ctx, &entry, Comparison { wants_equal: true, index: 2 }))
+    Ok(remove_if(ctx, &entry.value, Comparison { wants_equal: true, index: 2 }))
 }
 
-fn remove_if(ctx: &mut Context<'_>, entry: &Entry, comparison: Comparison) -> Reply {
-    let holds = comparison.holds(ctx, Some(entry));
+fn remove_if(ctx: &mut Context<'_>, value: &Bytes, comparison: Comparison) -> Reply {
+    let holds = comparison.holds(ctx, Some(value));
     if holds {
         ctx.keyspace.remove(ctx.key);
     }
@@ -203,26 +207,29 @@ fn remove_if(ctx: &mut Context<'_>, entry: &Entry, comparison: Comparison) -> Re
 
 pub(super) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
     let options = Options::parse(ctx, 2, Id::GetEx)?;
-    let Some(entry) = ctx.get_string()? else { return Ok(Reply::Null) };
+    let Some(entry) = ctx.entry()? else { return Ok(Reply::Null) };
+    let header = entry.header();
+    let value = whole_string(ctx.keyspace, ctx.key, entry)?;
     let expiry_ms = options.expiry_ms(ctx, "getex")?;
-    if expiry_ms.is_some() || options.persist && entry.expiry_ms.is_some() {
-        ctx.set_expiry(entry.header(), expiry_ms)?;
+    if expiry_ms.is_some() || options.persist && header.expiry_ms.is_some() {
+        ctx.set_expiry(header, expiry_ms)?;
     }
-    Ok(Reply::Bulk(entry.value))
+    Ok(Reply::Bulk(value))
 }
 
 pub(super) fn mget(ctx: &mut Context<'_>) -> CommandResult {
     let mut values = Vec::with_capacity(ctx.keys.len());
-    let mut n_bytes = 0;
+    let (mut strings, mut n_bytes) = (WholeStrings::default(), 0);
     for key in ctx.keys {
-        let entry = ctx.keyspace.get(key)?.filter(|entry| entry.kind == Kind::String);
-        let value = entry.map(|entry| entry.value);
+        let entry = ctx.keyspace.get(key)?.filter(|entry| entry.kind.is_string());
+        let value = entry.map(|entry| strings.read(ctx.keyspace, key, entry)).transpose()?;
         let length = value.as_ref().map_or(0, Bytes::len);
         ctx.work.admit_value(length);
         n_bytes += length;
         ctx.check_reply(n_bytes, "keys")?;
         values.push(Reply::value(value));
     }
+    strings.finish()?;
     Ok(Reply::Array(values))
 }
 

@@ -76,7 +76,7 @@ pub fn read_page(
         let n_skipped = query.offset.filter(|_| point == Some(from)).unwrap_or(0);
         let record = Live { key, database: database.into(), expiry_ms, kind, value };
         match database {
-            ..DATABASES if kind.is_tree() => {
+            ..DATABASES if kind.is_tree() && !kind.is_string() => {
                 query.offset.ok_or(PageError::ReaderTooOld)?;
                 if !page.put_tree(&record, n_skipped)? {
                     return Ok(page.finish(point));
@@ -164,6 +164,12 @@ impl Page<'_> {
         let Live { ref key, database, expiry_ms, kind, ref value } = *record;
         match kind {
             Kind::String => self.fragment.put_string(database, key.key(), expiry_ms, value),
+            Kind::PagedString => {
+                let read = |page: &_| Ok(self.snapshot.get(page)?.and_then(|record| record.value));
+                let string = Elements::new(key, kind, value).and_then(|it| it.read_string(read));
+                let string = string.map_err(|error| damaged(key, error))?;
+                self.fragment.put_string(database, key.key(), expiry_ms, &string);
+            }
             Kind::Hash => {
                 let (n_fields, fields) = commands::hash_fields(value)
                     .ok_or_else(|| corrupt(key, "the hash is invalid"))?;
@@ -190,10 +196,7 @@ impl Page<'_> {
     /// until the page is full. Returns whether the collection is complete.
     fn put_tree(&mut self, record: &Live, n_skipped: u64) -> Result<bool, StoreError> {
         let Live { ref key, database, expiry_ms, kind, ref value } = *record;
-        let damaged = |error| match error {
-            CommandError::Store(error) => key.name_in(error),
-            other => corrupt(key, &other.to_string()),
-        };
+        let damaged = |error| damaged(key, error);
         let elements = Elements::new(key, kind, value).map_err(damaged)?;
         let (count, name) = (elements.count(), Bytes::copy_from_slice(key.key()));
         let mut offset = n_skipped.saturating_sub(self.offset).min(count);
@@ -220,6 +223,13 @@ impl Page<'_> {
         }
         self.offset += offset;
         Ok(offset == count)
+    }
+}
+
+fn damaged(key: &RecordKey, error: CommandError) -> StoreError {
+    match error {
+        CommandError::Store(error) => key.name_in(error),
+        other => corrupt(key, &other.to_string()),
     }
 }
 

@@ -54,6 +54,7 @@ impl<'a> Call<'a> {
             max_value_bytes: limits.max_value_bytes,
             max_reply_bytes: limits.max_reply_bytes,
             allows_prefix: limits.allows_prefix,
+            pages_strings: limits.pages_strings,
             work: Work::within(limits.max_element_bytes()),
         };
         let result = commands::run(spec, &mut ctx);

@@ -30,6 +30,8 @@ pub struct Limits {
     pub closed: Closed,
     /// See [`commands::Context::allows_prefix`].
     pub allows_prefix: bool,
+    /// See [`commands::Context::pages_strings`].
+    pub pages_strings: bool,
 }
 
 impl Limits {

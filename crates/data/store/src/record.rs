@@ -217,11 +217,13 @@ pub enum Kind {
     ExpiringHash = 7,
     /// A JSON document, stored as compact, normalized text.
     Json = 8,
+    /// A long string that is stored as a tree, because a part of it has changed.
+    PagedString = 9,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::String,
         Self::Hash,
         Self::LargeHash,
@@ -231,19 +233,26 @@ impl Kind {
         Self::Stream,
         Self::ExpiringHash,
         Self::Json,
+        Self::PagedString,
     ];
 
     /// Whether the value is the head of a tree, which may have pages in other records.
     #[must_use]
     pub const fn is_tree(self) -> bool {
-        self.data_type().is_collection() && !matches!(self, Self::Hash)
+        !matches!(self, Self::String | Self::Hash | Self::Json)
+    }
+
+    /// Whether clients see the value as a string.
+    #[must_use]
+    pub const fn is_string(self) -> bool {
+        matches!(self, Self::String | Self::PagedString)
     }
 
     /// The type that clients see.
     #[must_use]
     pub const fn data_type(self) -> DataType {
         match self {
-            Self::String => DataType::String,
+            Self::String | Self::PagedString => DataType::String,
             Self::Hash | Self::LargeHash | Self::ExpiringHash => DataType::Hash,
             Self::List => DataType::List,
             Self::Set => DataType::Set,

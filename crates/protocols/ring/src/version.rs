@@ -31,6 +31,8 @@ pub enum Feature {
     ForwardedReceipts,
     /// Users with ACL rules, which shards enforce in scripts, and the record of stored users.
     AclRules,
+    /// Long strings that are stored in pages.
+    PagedStrings,
 }
 
 impl Feature {
@@ -46,6 +48,7 @@ impl Feature {
             | Self::DatabaseLocks
             | Self::WaitersFirst
             | Self::ForwardedReceipts
+            | Self::PagedStrings
             | Self::AclRules => ClusterVersion::V0_6,
         }
     }

@@ -203,6 +203,7 @@ fn valid_spec(command: &Command) -> Option<&'static CommandSpec> {
 }
 
 /// For the frequent commands that read nothing but their keys, returns how much of those they read.
+/// The pages of a paged string are an exception, which the readers detect.
 const fn extent_of_keys(id: Id) -> Option<Extent> {
     match id {
         Id::Get | Id::MGet => Some(Extent::Whole),

@@ -59,6 +59,8 @@ fn expiry_does_not_read_the_value() {
 #[test]
 fn a_new_expiry_keeps_the_newest_value_whether_or_not_that_is_committed() {
     let mut shard = with_large_value();
+    // SETRANGE must rewrite the record.
+    shard.limits().pages_strings = false;
     let expire_and_read = "3 EXPIRE k 5 4 GETRANGE k 0 0 2 TTL k";
     let exec = format!("RINGKV.EXEC 0 {expire_and_read}");
     assert_eq!(shard.call(&exec), "[1, \"v\", 5]");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
-use ring::{HashTags, Point};
+use ring::{ClusterVersion, HashTags, Point};
 use router_protocol::{Header, RequestContext};
 use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
@@ -132,6 +132,21 @@ fn a_script_that_keeps_finding_cold_keys_finally_waits_for_them_and_runs_once() 
         client.check(&[(&script, "$nil"), ("GET n", "$1")]).await;
         assert_eq!(server.engine.faults().n_prefetches, MAX_ROUNDS);
     });
+}
+
+#[test]
+fn the_pages_of_a_string_are_read_by_other_threads() {
+    for line in ["GET k0", "MGET k0 {k0}", "GETRANGE k0 1 -2"] {
+        with_server(config(), async |server| {
+            server.publish(RangeTable { version: ClusterVersion::NEWEST, ..serving() }).await;
+            let mut client = server.connect().await;
+            let set = format!("SET k0 {}", "x".repeat(60_000));
+            client.check(&[(&set, "+OK"), ("APPEND k0 y", ":60001")]).await;
+            server.engine.faults().cached_keys = Some(HashSet::new());
+            client.call(line).await;
+            assert!(server.engine.faults().n_prefetches > 15, "{line}");
+        });
+    }
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub(super) fn limits(config: &Config, max_value_bytes: usize) -> Limits {
         documents: ring::DatabaseSet::EMPTY,
         closed: router_protocol::settings::Closed::NONE,
         allows_prefix: true,
+        pages_strings: false,
     }
 }
 

@@ -37,6 +37,7 @@ impl Written {
             (format!("PFADD {round}:visitors a b c"), "1"),
             (format!("GEOADD {round}:places 13.4 52.5 berlin"), "1"),
             (format!("SETBIT {round}:bits 100000 1"), "0"),
+            (format!("SETRANGE {round}:paged 30000 {}", "x".repeat(10_000)), "40000"),
             (format!("RENAME {round}:1 {round}:renamed"), "OK"),
             (format!("DEL {round}:2"), "1"),
         ] {

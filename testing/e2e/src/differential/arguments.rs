@@ -262,6 +262,7 @@ impl ArgGenerator {
         match self.below(20) {
             0 => self.word_of(&["-1", "abc", "", "9223372036854775807", "01", "#-1", "#x"]),
             1 => format!("#{}", self.below(9)).into_bytes(),
+            2 => self.below(MAX_OFFSET * 8).to_string().into_bytes(),
             _ => self.below(400).to_string().into_bytes(),
         }
     }

@@ -343,7 +343,7 @@ impl Replica {
                 Kind::Set => Situation::PagedSet,
                 Kind::SortedSet => Situation::PagedSortedSet,
                 Kind::Stream => Situation::PagedStream,
-                Kind::String | Kind::Hash | Kind::Json => continue,
+                Kind::String | Kind::PagedString | Kind::Hash | Kind::Json => continue,
             });
         }
         Ok(())

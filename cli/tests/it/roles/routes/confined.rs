@@ -66,8 +66,10 @@ fn no_route_reaches_another_database() {
 fn only_the_hot_and_large_keys_of_own_databases_are_named() {
     let cluster = Cluster::with_confined_user(1, "--max-value-bytes 100000");
     let mut owner = cluster.client_in("write", 1);
-    owner.check(&[("SETRANGE canary-large 94999 x", ":95000")]);
-    cluster.client_in("shop", 3).check(&[("SETRANGE own-large 69999 x", ":70000")]);
+    owner.check(&[(&format!("SET canary-large {}", "x".repeat(95_000)), "+OK")]);
+    cluster
+        .client_in("shop", 3)
+        .check(&[(&format!("SET own-large {}", "x".repeat(70_000)), "+OK")]);
     for route in FILTERED {
         until("each user sees the keys that it may read", || {
             owner.send_all(["GET canary-hot"; 200]);

@@ -42,7 +42,7 @@ impl Head {
             Kind::LargeHash | Kind::List | Kind::Set => Some(self.tree.len()),
             Kind::ExpiringHash => FieldExpiry::decode(&self.metadata).map(|it| it.n_fields),
             Kind::SortedSet => Some(self.tree.len() / 2),
-            Kind::Stream | Kind::String | Kind::Hash | Kind::Json => None,
+            Kind::Stream | Kind::String | Kind::PagedString | Kind::Hash | Kind::Json => None,
         }
     }
 

@@ -9,7 +9,7 @@ use ring::PageRange;
 use store::{Kind, RecordKey};
 
 use crate::CommandError;
-use crate::collection::{Head, member_of};
+use crate::collection::{Head, member_of, read_whole};
 use crate::hash::tree::{decode_time, ttl_key};
 use crate::sorted_set::layout::Member;
 use crate::stream::layout::{self, Delivery, Key, Metadata, Prefix, Progress, StreamId};
@@ -61,6 +61,14 @@ impl Elements {
     pub fn new(key: &RecordKey, kind: Kind, stored: &Bytes) -> Result<Self, CommandError> {
         let head = Head::decode(stored)?;
         Ok(Self { kind, range: PageRange::new(key.point(), head.generation), head })
+    }
+
+    /// Reads a paged string, which has no elements. `read_page` returns the value of a record.
+    pub fn read_string(
+        &self,
+        read_page: impl FnMut(&RecordKey) -> Result<Option<Bytes>, CommandError>,
+    ) -> Result<Vec<u8>, CommandError> {
+        read_whole(&self.head, &mut Pages { range: self.range, read: read_page })
     }
 
     /// The number of elements, as [`Value`] counts them. It is at least 1.

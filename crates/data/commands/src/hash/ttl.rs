@@ -187,6 +187,7 @@ pub fn expire_fields(
         max_value_bytes: usize::MAX,
         max_reply_bytes: usize::MAX,
         allows_prefix: false,
+        pages_strings: false,
         work: Work::default(),
     };
     let mut hash = Collection::of(key, entry)?;

@@ -26,6 +26,7 @@ const LIMITS: Limits = Limits {
     documents: ring::DatabaseSet::ALL,
     closed: router_protocol::settings::Closed::NONE,
     allows_prefix: true,
+    pages_strings: true,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_working_bytes: 64 << 20,

@@ -56,7 +56,7 @@ fn truncated_or_malformed_records_are_rejected() {
         Record::decode(bytes.into())
     };
     assert_eq!(with(0, 2), Err(RecordError::Format(2)));
-    assert_eq!(with(1, 36), Err(RecordError::Flags(36)), "an unknown kind");
+    assert_eq!(with(1, 40), Err(RecordError::Flags(40)), "an unknown kind");
     assert_eq!(with(1, 5), Err(RecordError::Flags(5)), "a tombstone of a hash");
     assert_eq!(with(1, 3), Err(RecordError::Flags(3)));
     assert_eq!(with(1, 1), Err(RecordError::Flags(1)), "a tombstone with a value");

@@ -1,0 +1,163 @@
+//! Pure. Reads and changes parts of a string, whether it is one record or paged (ADR 88).
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use store::{Kind, RecordKey};
+
+use crate::collection::{PagedString, Patch};
+use crate::{CommandError, Context, Entry, Keyspace, client_database};
+
+/// A shorter string is rewritten whole, which costs about as much as changing a page and its head.
+const MIN_PAGED_BYTES: usize = 16 << 10;
+
+/// A string that a command has opened.
+#[derive(Debug, Default)]
+pub(crate) struct StoredString {
+    value: Bytes,
+    /// If this is set, `value` is empty.
+    paged: Option<PagedString>,
+    expiry_ms: Option<u64>,
+}
+
+impl StoredString {
+    /// Opens the command's first key, unless it is missing. Fails if it has another type.
+    pub(crate) fn open(ctx: &mut Context<'_>) -> Result<Option<Self>, CommandError> {
+        ctx.entry()?.map(|entry| Self::of(ctx.key, entry)).transpose()
+    }
+
+    /// Opens the record that has been read from `key`. Fails if it has another type.
+    #[inline]
+    pub(crate) fn of(key: &RecordKey, entry: Entry) -> Result<Self, CommandError> {
+        let expiry_ms = entry.expiry_ms;
+        match entry.kind {
+            Kind::String => Ok(Self { value: entry.value, paged: None, expiry_ms }),
+            Kind::PagedString => {
+                let paged = Some(PagedString::of(key, &entry)?);
+                Ok(Self { value: Bytes::new(), paged, expiry_ms })
+            }
+            _ => Err(CommandError::WrongType),
+        }
+    }
+
+    /// The length in bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.paged.as_ref().map_or(self.value.len(), PagedString::len)
+    }
+
+    /// Calls `visit` with pieces of `range` and their offsets, in order, until it breaks. The bytes
+    /// that it leaves out are zeros, or beyond the end.
+    pub(crate) fn visit(
+        &self,
+        keyspace: &mut dyn Keyspace,
+        range: Range<usize>,
+        mut visit: impl FnMut(usize, &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), CommandError> {
+        if let Some(paged) = &self.paged {
+            return paged.visit(keyspace, range, visit);
+        }
+        if let Some(piece @ [_, ..]) = self.value.get(range.start..range.end.min(self.len())) {
+            let _ = visit(range.start, piece);
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes in `range`, with zeros for those beyond the end.
+    pub(crate) fn read(
+        &self,
+        keyspace: &mut dyn Keyspace,
+        range: Range<usize>,
+    ) -> Result<Vec<u8>, CommandError> {
+        let mut bytes = Vec::with_capacity(range.len());
+        self.visit(keyspace, range.clone(), |offset, piece| {
+            bytes.resize(offset - range.start, 0);
+            bytes.extend_from_slice(piece);
+            ControlFlow::Continue(())
+        })?;
+        bytes.resize(range.len(), 0);
+        Ok(bytes)
+    }
+
+    /// Writes the string to the command's first key, with `patches`, which must be in order. It is
+    /// padded with zeros to at least `min_len`, which must cover the patches.
+    pub(crate) fn write(
+        self,
+        ctx: &mut Context<'_>,
+        patches: &[Patch<'_>],
+        min_len: usize,
+    ) -> Result<(), CommandError> {
+        let len = self.len().max(min_len);
+        let is_small_part = || 2 * patches.iter().map(|(_, it)| it.len()).sum::<usize>() < len;
+        let paged = match self.paged {
+            Some(paged) => paged,
+            None if len >= MIN_PAGED_BYTES
+                && ctx.pages_strings
+                && is_small_part()
+                && client_database(ctx.key).is_some() =>
+            {
+                PagedString::new(ctx, &self.value)?
+            }
+            None => {
+                let mut new = Vec::with_capacity(len);
+                new.extend_from_slice(&self.value);
+                new.resize(len, 0);
+                for (offset, patch) in patches {
+                    new[*offset..][..patch.len()].copy_from_slice(patch);
+                }
+                ctx.put(new, self.expiry_ms);
+                return Ok(());
+            }
+        };
+        paged.write(ctx, patches, len, self.expiry_ms)
+    }
+}
+
+/// Returns the whole string whose record has been read from `key`. Fails if that has another type.
+#[inline]
+pub(crate) fn whole_string(
+    keyspace: &mut dyn Keyspace,
+    key: &RecordKey,
+    entry: Entry,
+) -> Result<Bytes, CommandError> {
+    if entry.kind == Kind::String { Ok(entry.value) } else { join_pages(keyspace, key, entry) }
+}
+
+#[cold]
+fn join_pages(
+    keyspace: &mut dyn Keyspace,
+    key: &RecordKey,
+    entry: Entry,
+) -> Result<Bytes, CommandError> {
+    let string = StoredString::of(key, entry)?;
+    Ok(string.read(keyspace, 0..string.len())?.into())
+}
+
+/// Lets a command go on to its other strings while the pages of one have yet to be fetched, so that
+/// one run finds the pages of all of them.
+#[derive(Default)]
+pub(crate) struct WholeStrings(Option<CommandError>);
+
+impl WholeStrings {
+    /// Like [`whole_string`], but may return an empty string and fail in [`Self::finish`] instead.
+    #[inline]
+    pub(crate) fn read(
+        &mut self,
+        keyspace: &mut dyn Keyspace,
+        key: &RecordKey,
+        entry: Entry,
+    ) -> Result<Bytes, CommandError> {
+        match whole_string(keyspace, key, entry) {
+            Err(error) if error.aborts() && keyspace.is_listing_reads() => {
+                self.0.get_or_insert(error);
+                Ok(Bytes::new())
+            }
+            result => result,
+        }
+    }
+
+    /// Fails if a string could not be read.
+    #[inline]
+    pub(crate) fn finish(self) -> Result<(), CommandError> {
+        self.0.map_or(Ok(()), Err)
+    }
+}
