@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use engine::format::{self, Generation};
 use handoff::{ClusterId, Decisions, Incarnation, Shard};
-use ring::{ClusterVersion, RingDocument};
+use ring::{ClusterVersion, Feature, RingDocument};
 use shell::rng::Rng;
 use store::{MetaKey, Store, StoreError};
 
@@ -99,6 +99,7 @@ pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>
 
 const fn generation_of(version: ClusterVersion) -> Generation {
     match version.number() {
+        _ if version.allows(Feature::CompressedLog) => Generation::CompressedLog,
         16.. => Generation::Compressed,
         7.. => Generation::Summaries,
         5.. => Generation::Collections,

@@ -177,14 +177,14 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
         (13, r#"{"with_chosen_tokens":{"#),
         (13, r#"{"version":15,"decisions":{"#),
         (15, r#"{"version":16,"decisions":{"#),
-        (15, r#"{"version":17,"decisions":{"#),
+        (17, r#"{"version":17,"decisions":{"#),
     ];
     for (version, (format, prefix)) in ring::ClusterVersion::all().zip(expected) {
         document = document.upgraded_to(version).unwrap();
         decisions.record_ring(document.clone()).unwrap();
         persistence::write(&volume.store, &decisions).unwrap();
         let stored = || volume.store.get_meta(MetaKey::Decisions);
-        assert_eq!(persistence::raise_format(&dir, stored()), format == 15);
+        assert_eq!(persistence::raise_format(&dir, stored()), format == 17);
         let found = fs::read_to_string(dir.join("FORMAT")).unwrap();
         assert_eq!(found, format!("ringkv store {format}\n"));
         let read_by_older = serde_json::from_slice::<Decisions>(&stored().unwrap().unwrap());

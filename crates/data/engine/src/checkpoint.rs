@@ -124,7 +124,7 @@ impl Checkpoint {
         let format = match generation {
             Generation::Plain | Generation::Collections => None,
             Generation::Summaries => Some(SUMMARIES_FORMAT),
-            Generation::Compressed => Some(COMPRESSED_FORMAT),
+            Generation::Compressed | Generation::CompressedLog => Some(COMPRESSED_FORMAT),
         };
         let format =
             format.map(|it| CheckpointChunk { path: FORMAT_FILE.to_owned(), bytes: it.into() });

@@ -49,11 +49,13 @@ pub enum Generation {
     Summaries,
     /// Formats 15 and 16 add SSTs with compressed blocks.
     Compressed,
+    /// Formats 17 and 18 add WAL files with compressed frames.
+    CompressedLog,
 }
 
 impl Generation {
     /// The newest generation that this release reads.
-    pub const NEWEST: Self = Self::Compressed;
+    pub const NEWEST: Self = Self::CompressedLog;
 
     /// A replica has a format of its own, because its WAL may contain uncommitted entries. The two
     /// numbers of a generation are more than one bit flip apart.
@@ -67,12 +69,14 @@ impl Generation {
             (Self::Summaries, StoreMode::Replicated) => 14,
             (Self::Compressed, StoreMode::Unreplicated) => 15,
             (Self::Compressed, StoreMode::Replicated) => 16,
+            (Self::CompressedLog, StoreMode::Unreplicated) => 17,
+            (Self::CompressedLog, StoreMode::Replicated) => 18,
         }
     }
 
     /// Reverses [`Generation::format`].
     fn of(format: u32) -> Option<(Self, StoreMode)> {
-        [Self::Plain, Self::Collections, Self::Summaries, Self::Compressed]
+        [Self::Plain, Self::Collections, Self::Summaries, Self::Compressed, Self::CompressedLog]
             .into_iter()
             .flat_map(|it| [(it, StoreMode::Unreplicated), (it, StoreMode::Replicated)])
             .find(|(generation, mode)| generation.format(*mode) == format)

@@ -1,5 +1,5 @@
 //! Pure. The form in which the values of [`ColumnFamily::Records`](super::ColumnFamily) are stored
-//! in SSTs (ADR 34). The WAL, the memtables and the row cache hold them unpacked.
+//! in SSTs (ADR 34). The memtables and the row cache hold them unpacked. The WAL packs whole frames.
 //!
 //! A value is stored as it is, unless it starts with [`MARKER`], which no record does. That byte is
 //! followed by a tag:
@@ -71,7 +71,8 @@ pub(super) fn pack_blob(value: Bytes) -> Bytes {
     }
 }
 
-fn compress(value: &[u8]) -> Option<Bytes> {
+/// Returns the compressed stored form of a value, if that pays.
+pub(super) fn compress(value: &[u8]) -> Option<Bytes> {
     let length = u32::try_from(value.len()).ok().filter(|_| value.len() >= MIN_COMPRESSED_BYTES)?;
     if value.len() >= 4 * SAMPLE_BYTES {
         compress(&value[value.len() / 2..][..SAMPLE_BYTES])?;

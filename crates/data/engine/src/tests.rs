@@ -2,6 +2,7 @@
 
 mod archive;
 mod blobs;
+mod compressed_log;
 mod compression;
 mod failure;
 mod frame;

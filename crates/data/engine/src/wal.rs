@@ -19,8 +19,12 @@ use shell::rng::{OsRng, Rng as _};
 
 use super::Change;
 use crate::error::is_no_space;
+use crate::format::{self, Generation};
 use crate::position::Position;
-use frame::{FORMAT, HEADER_BYTES, PreviousFile, WalHeader, encode_changes, encode_frame};
+use frame::{
+    FORMAT, FORMAT_WITHOUT_COMPRESSION, HEADER_BYTES, PreviousFile, WalHeader, encode_changes,
+    encode_frame,
+};
 
 const EXTENSION: &str = ".jnl";
 /// Size of the zero padding that is written at a time.
@@ -53,6 +57,8 @@ pub(super) struct Wal {
     file: Arc<File>,
     /// Offset of the next frame.
     end: u64,
+    /// What `end` would be without compression.
+    plain_end: u64,
     /// Position of the last appended commit.
     last: Position,
     /// Position of the last commit applied to a memtable. In a replica it may trail `last`.
@@ -77,6 +83,27 @@ pub struct FrameLocation {
     pub offset: u64,
     /// The length, in bytes.
     pub n_bytes: u64,
+    /// The length without compression, in bytes. A reader needs this much memory.
+    pub n_plain_bytes: u64,
+}
+
+impl FrameLocation {
+    /// The location of a frame that is not compressed.
+    #[must_use]
+    pub const fn plain(wal_number: u64, offset: u64, n_bytes: u64) -> Self {
+        Self { wal_number, offset, n_bytes, n_plain_bytes: n_bytes }
+    }
+
+    /// Includes the frames at `next`, if they follow directly and the result does not exceed
+    /// `max_plain_bytes`.
+    #[must_use]
+    pub fn joined(self, next: Self, max_plain_bytes: u64) -> Option<Self> {
+        let n_plain_bytes = self.n_plain_bytes + next.n_plain_bytes;
+        let follows =
+            (next.wal_number, next.offset) == (self.wal_number, self.offset + self.n_bytes);
+        let joined = Self { n_bytes: self.n_bytes + next.n_bytes, n_plain_bytes, ..self };
+        (follows && n_plain_bytes <= max_plain_bytes).then_some(joined)
+    }
 }
 
 /// A WAL file and the length that a sync covers.
@@ -97,14 +124,19 @@ pub(super) struct SyncPoint {
 }
 
 impl Wal {
-    /// Creates a WAL file. All commits up to `last` must already be durable.
+    /// Creates a WAL file, in the format that the enclosing store allows. All commits up to `last`
+    /// must already be durable.
     pub(super) fn create(
         dir: &Path,
         number: u64,
         previous: PreviousFile,
         last: Position,
     ) -> io::Result<Self> {
-        let header = WalHeader { format: FORMAT, number, previous, salt: OsRng.next_u64() as u32 };
+        let format = match dir.parent().map(format::generation) {
+            Some(Ok(generation)) if generation >= Generation::CompressedLog => FORMAT,
+            _ => FORMAT_WITHOUT_COMPRESSION,
+        };
+        let header = WalHeader { format, number, previous, salt: OsRng.next_u64() as u32 };
         let path = wal_path(dir, number);
         let file = File::options().write(true).create_new(true).open(&path)?;
         file.write_all_at(&header.encode(), 0).inspect_err(|_| {
@@ -116,6 +148,7 @@ impl Wal {
             header,
             file: Arc::new(file),
             end: HEADER_BYTES as u64,
+            plain_end: HEADER_BYTES as u64,
             last,
             applied: last,
             padding_end: 0,
@@ -142,9 +175,9 @@ impl Wal {
         Ok(self.header.number)
     }
 
-    /// The length of the newest file, excluding padding.
+    /// The length of the newest file without padding and compression, which bounds its replay.
     pub(super) const fn n_bytes(&self) -> u64 {
-        self.end
+        self.plain_end
     }
 
     /// The number of the newest file, and the end of its last frame.
@@ -184,7 +217,9 @@ impl Wal {
         put_body: impl FnOnce(&mut Vec<u8>),
         syncs: bool,
     ) -> io::Result<FrameLocation> {
-        encode_frame(put_body, position, self.synced_bytes, self.header.salt, &mut self.buffer);
+        let n_plain_bytes =
+            encode_frame(put_body, position, self.synced_bytes, &self.header, &mut self.buffer)
+                as u64;
         let n_bytes = self.buffer.len();
         // The executor's limits prevent this. Such a frame would make all later ones unreadable.
         if u32::try_from(n_bytes).is_err() {
@@ -208,7 +243,9 @@ impl Wal {
             wal_number: self.header.number,
             offset: self.end,
             n_bytes: n_bytes as u64,
+            n_plain_bytes,
         };
+        self.plain_end += n_plain_bytes;
         self.end = end;
         self.last = position;
         self.buffer.clear();

@@ -15,6 +15,8 @@ pub struct ClusterVersion(u32);
 pub enum Feature {
     /// Forwarded requests that carry their user and client, and replies that carry their cost.
     RequestContext,
+    /// Store formats 17 and 18, whose write-ahead log has compressed frames.
+    CompressedLog,
     /// The record of the cluster's settings, with values for single databases.
     SettingsRecord,
     /// A SCRIPT FLUSH that every router must confirm.
@@ -41,6 +43,7 @@ impl Feature {
     pub const fn version(self) -> ClusterVersion {
         match self {
             Self::RequestContext
+            | Self::CompressedLog
             | Self::SettingsRecord
             | Self::ScriptFlushes
             | Self::Units

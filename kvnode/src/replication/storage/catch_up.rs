@@ -110,7 +110,7 @@ impl ReadAhead {
         let mut n_bytes = 0;
         let wanted = spans.starting_at(next).take_while(|span| {
             let has_room = n_bytes < READ_BYTES;
-            n_bytes += span.frames.n_bytes;
+            n_bytes += span.frames.n_plain_bytes;
             has_room && self.cached.iter().all(|(cached, _)| cached != span)
         });
         let wanted: Vec<_> = wanted.collect();
@@ -146,6 +146,6 @@ impl ReadAhead {
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
-        self.cached.iter().map(|(span, _)| span.frames.n_bytes).sum()
+        self.cached.iter().map(|(span, _)| span.frames.n_plain_bytes).sum()
     }
 }

@@ -103,7 +103,7 @@ mod tests {
         for (number, written) in files.iter().enumerate().rev() {
             let wal_number = number as u64;
             let entries = written.iter().zip(0..).map(|(&(index, term), offset)| {
-                (Position { index, term }, FrameLocation { wal_number, offset, n_bytes: 1 })
+                (Position { index, term }, FrameLocation::plain(wal_number, offset, 1))
             });
             let previous = WalExtent { number: wal_number.saturating_sub(1), end: None };
             let file = WalIndex { entries: entries.collect(), previous };

@@ -99,7 +99,9 @@ impl LogEntries {
         let mut span = entry(indexes.start).map(|(position, frame)| Span::of(position, frame))?;
         let uncached = indexes.skip(1).take_while(|index| self.recent(*index).is_none());
         for (position, frame) in uncached.map_while(entry) {
-            if span.frames.n_bytes + frame.n_bytes > max_bytes || !span.extend(position, frame) {
+            if span.frames.n_plain_bytes + frame.n_plain_bytes > max_bytes
+                || !span.extend(position, frame)
+            {
                 break;
             }
         }
@@ -226,7 +228,7 @@ mod tests {
     use super::*;
 
     fn at(wal_file: u64) -> FrameLocation {
-        FrameLocation { wal_number: wal_file, offset: 0, n_bytes: 1 }
+        FrameLocation::plain(wal_file, 0, 1)
     }
 
     fn written(positions: &[(u64, u64)]) -> Vec<(Position, FrameLocation)> {

@@ -22,20 +22,15 @@ impl Span {
 
     /// Adds the frames that follow the last one, up to `entry`. Returns `false` if they do not
     /// belong here.
-    pub(super) const fn extend(&mut self, entry: Position, frame: FrameLocation) -> bool {
-        let fits = entry.term == self.last.term
-            && frame.wal_number == self.frames.wal_number
-            && frame.offset == self.frames.offset + self.frames.n_bytes
-            && self.frames.n_bytes + frame.n_bytes <= MAX_SPAN_BYTES;
-        if fits {
-            self.last = entry;
-            self.frames.n_bytes += frame.n_bytes;
-        }
-        fits
+    pub(super) fn extend(&mut self, entry: Position, frame: FrameLocation) -> bool {
+        let joined = self.frames.joined(frame, MAX_SPAN_BYTES);
+        let Some(frames) = joined.filter(|_| entry.term == self.last.term) else { return false };
+        (self.last, self.frames) = (entry, frames);
+        true
     }
 }
 
-/// A contiguous range of entries. It takes 48 bytes of memory for each MiB of log.
+/// A contiguous range of entries. It takes 56 bytes of memory for each MiB of log.
 #[derive(Debug)]
 pub(super) struct Spans {
     /// The position that precedes the first entry.
@@ -64,7 +59,7 @@ impl Spans {
         if !self.spans.back_mut().is_some_and(|span| span.extend(entry, frame)) {
             self.spans.push_back(Span::of(entry, frame));
         }
-        self.n_bytes += frame.n_bytes;
+        self.n_bytes += frame.n_plain_bytes;
     }
 
     /// Makes the entry that precedes the first one part of the range, given its frame and the
@@ -73,7 +68,7 @@ impl Spans {
         let mut span = Span::of(std::mem::replace(&mut self.before, predecessor), frame);
         self.spans.pop_front_if(|first| span.extend(first.last, first.frames));
         self.spans.push_front(span);
-        self.n_bytes += frame.n_bytes;
+        self.n_bytes += frame.n_plain_bytes;
     }
 
     /// The term of an entry. Also known for the index that precedes the first entry.
@@ -97,7 +92,7 @@ impl Spans {
             .spans
             .pop_front_if(|span| span.frames.wal_number < first_file || self.n_bytes > max_bytes)
         {
-            self.n_bytes -= span.frames.n_bytes;
+            self.n_bytes -= span.frames.n_plain_bytes;
             self.before = span.last;
         }
         if self.spans.is_empty() {
@@ -114,11 +109,7 @@ mod tests {
     fn spans(n_entries: u64) -> Spans {
         let mut spans = Spans::after(Position { index: 0, term: 1 });
         for n in 0..n_entries {
-            let frame = FrameLocation {
-                wal_number: n / 4_096,
-                offset: (n % 4_096) << 10,
-                n_bytes: 1 << 10,
-            };
+            let frame = FrameLocation::plain(n / 4_096, (n % 4_096) << 10, 1 << 10);
             spans.push(Position { index: n + 1, term: if n < 1_500 { 2 } else { 3 } }, frame);
         }
         spans
@@ -127,7 +118,7 @@ mod tests {
     #[test]
     fn the_index_has_about_one_span_for_each_mib() {
         assert_eq!([10 << 10, 100 << 10].map(|n| spans(n).spans.len()), [11, 101]);
-        assert_eq!(size_of::<Span>(), 48);
+        assert_eq!(size_of::<Span>(), 56);
     }
 
     #[test]

@@ -39,10 +39,11 @@ impl LogIndex {
             marker: marker.map(|marker| marker.id),
             is_closed: marker.is_some(),
         };
-        if let Some(earlier) = self.0.pop_back_if(|earlier| earlier.has_room_for(frame)) {
-            let n_bytes = earlier.frames.n_bytes + frame.n_bytes;
-            span.first = earlier.first;
-            span.frames = FrameLocation { n_bytes, ..earlier.frames };
+        if let Some(earlier) = self.0.back().filter(|earlier| !earlier.is_closed)
+            && let Some(frames) = earlier.frames.joined(frame, MAX_SPAN_BYTES)
+        {
+            (span.first, span.frames) = (earlier.first, frames);
+            self.0.pop_back();
         }
         self.0.push_back(span);
         if let Some(marker) = marker {
@@ -77,7 +78,8 @@ impl LogIndex {
         let mut page = LogPage::default();
         for span in self.0.range(self.0.partition_point(|span| span.last < first)..) {
             let n_bytes = page.changes.len() as u64;
-            if page.is_last || n_bytes > 0 && n_bytes + span.frames.n_bytes > query.max_bytes {
+            if page.is_last || n_bytes > 0 && n_bytes + span.frames.n_plain_bytes > query.max_bytes
+            {
                 break;
             }
             let bodies = read(span.frames)?;
@@ -101,21 +103,12 @@ impl LogIndex {
     }
 }
 
-impl Span {
-    const fn has_room_for(&self, frame: FrameLocation) -> bool {
-        !self.is_closed
-            && self.frames.wal_number == frame.wal_number
-            && self.frames.offset + self.frames.n_bytes == frame.offset
-            && self.frames.n_bytes + frame.n_bytes <= MAX_SPAN_BYTES
-    }
-}
-
 /// Answers a query from frames in memory, given in write order with their indexes.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn page_of(frames: &[(u64, Bytes)], query: LogQuery) -> Option<LogPage> {
     let mut index = LogIndex::default();
     for (offset, (entry, body)) in (0..).zip(frames) {
-        index.push(*entry, body, FrameLocation { wal_number: offset / 4, offset, n_bytes: 1 });
+        index.push(*entry, body, FrameLocation::plain(offset / 4, offset, 1));
     }
     let Ok(page) = index.page(query, |span| {
         let frames = frames.iter().skip(span.offset as usize).take(span.n_bytes as usize);

@@ -48,7 +48,7 @@ impl LogReader {
         self.index.page(query, |span| {
             let Some(file) = WalFile::open(dir, span.wal_number)? else { return Ok(Vec::new()) };
             let bytes = file.read(span.offset, span.n_bytes)?;
-            Ok(file.frames(&bytes).map(|frame| bytes.slice_ref(frame.body)).collect())
+            Ok(file.frames(&bytes).map(|(_, body)| body).collect())
         })
     }
 
@@ -92,10 +92,10 @@ pub(super) fn read_bodies(dir: &Path, frames: FrameLocation) -> io::Result<Vec<B
     let file = WalFile::new(file)?.ok_or(io::ErrorKind::InvalidData)?;
     let bytes = file.read(frames.offset, frames.n_bytes)?;
     let found: Vec<_> = file.frames(&bytes).collect();
-    if found.iter().map(|frame| frame.len() as u64).sum::<u64>() != frames.n_bytes {
+    if found.iter().map(|(frame, _)| frame.len() as u64).sum::<u64>() != frames.n_bytes {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    Ok(found.iter().map(|frame| bytes.slice_ref(frame.body)).collect())
+    Ok(found.into_iter().map(|(_, body)| body).collect())
 }
 
 /// In this order, a file that is being moved is not missed.
@@ -143,9 +143,9 @@ impl WalFile {
         loop {
             let start = offset;
             let bytes = self.read(start, wanted.min(end.saturating_sub(start)))?;
-            for frame in self.frames(&bytes) {
-                let location = FrameLocation { wal_number, offset, n_bytes: frame.len() as u64 };
-                visit(frame.position, bytes.slice_ref(frame.body), location);
+            for (frame, body) in self.frames(&bytes) {
+                let location = frame.location(wal_number, offset);
+                visit(frame.position, body, location);
                 offset += location.n_bytes;
             }
             wanted = match Frame::announced_len(&bytes, &self.header) {
@@ -156,12 +156,13 @@ impl WalFile {
         }
     }
 
-    /// The valid frames at the start of `bytes`.
-    fn frames<'a>(&self, mut bytes: &'a [u8]) -> impl Iterator<Item = Frame<'a>> {
+    /// The valid frames at the start of `bytes`, with their bodies.
+    fn frames<'a>(&self, bytes: &'a Bytes) -> impl Iterator<Item = (Frame<'a>, Bytes)> {
+        let mut rest = &bytes[..];
         std::iter::from_fn(move || {
-            let frame = Frame::read(bytes, &self.header)?;
-            bytes = bytes.get(frame.len()..)?;
-            Some(frame)
+            let frame = Frame::read(rest, &self.header)?;
+            rest = rest.get(frame.len()..)?;
+            Some((frame, frame.body(bytes)?))
         })
     }
 }

@@ -120,7 +120,7 @@ impl Lsm {
 
     pub(super) fn append(&mut self, position: Position, body: Bytes) -> FrameLocation {
         let n_bytes = FRAME_HEADER_BYTES + body.len() as u64;
-        let location = FrameLocation { wal_number: self.wal_number, offset: self.wal_end, n_bytes };
+        let location = FrameLocation::plain(self.wal_number, self.wal_end, n_bytes);
         self.frames.push_back(Frame { position, location, body });
         self.wal_end += n_bytes;
         self.last = position;

@@ -11,7 +11,7 @@ fn change_of(marker: LogMarker) -> Change {
 }
 
 /// A marker that never expires.
-fn marker(id: u128) -> Change {
+pub(super) fn marker(id: u128) -> Change {
     change_of(LogMarker { id, written_ms: u64::MAX, ..LogMarker::default() })
 }
 
@@ -28,7 +28,7 @@ fn write_file(engine: &DiskEngine, changes: &[Change]) {
 }
 
 /// Reads the changes between two markers, in the smallest possible pages.
-fn between(engine: &DiskEngine, after: u128, until: u128) -> Option<Vec<Change>> {
+pub(super) fn between(engine: &DiskEngine, after: u128, until: u128) -> Option<Vec<Change>> {
     let mut query = LogQuery { after, until, next: None, max_bytes: 1 };
     let mut changes = Vec::new();
     loop {

@@ -6,7 +6,7 @@ use super::*;
 use crate::wal::frame::*;
 
 const HEADER: WalHeader = WalHeader {
-    format: FORMAT,
+    format: FORMAT_WITHOUT_COMPRESSION,
     number: 7,
     previous: PreviousFile { number: 5, end: 900, is_synced: true },
     salt: 0xfeed,
@@ -27,13 +27,13 @@ fn last_change() -> Vec<Change> {
 
 fn wal() -> Vec<u8> {
     let (mut wal, mut frame) = (HEADER.encode(), Vec::new());
-    encode_frame(|body| encode_changes(&changes(), body), FIRST, 0, HEADER.salt, &mut frame);
+    encode_frame(|body| encode_changes(&changes(), body), FIRST, 0, &HEADER, &mut frame);
     wal.append(&mut frame);
     encode_frame(
         |body| encode_changes(&last_change(), body),
         FIRST.next(),
         wal.len() as u64,
-        HEADER.salt,
+        &HEADER,
         &mut frame,
     );
     wal.append(&mut frame);
@@ -44,7 +44,7 @@ fn read(wal: &'static [u8]) -> (WalHeader, [Frame<'static>; 2]) {
     let header = WalHeader::decode(wal).unwrap();
     let first = Frame::read(&wal[HEADER_BYTES..], &header).unwrap();
     let last = Frame::read(&wal[HEADER_BYTES + first.len()..], &header).unwrap();
-    let bodies = [first, last].map(|frame| Bytes::copy_from_slice(frame.body));
+    let bodies = [first, last].map(|frame| frame.body(&Bytes::from_static(wal)).unwrap());
     assert_eq!(bodies.map(|body| decode_changes(body).unwrap()), [changes(), last_change()]);
     assert_eq!((first.synced_bytes, last.synced_bytes), (0, (HEADER_BYTES + first.len()) as u64));
     let other = WalHeader { salt: 0, ..header };
@@ -97,8 +97,9 @@ proptest! {
     fn arbitrary_bytes_round_trip_or_are_rejected_without_panicking(body: Vec<u8>) {
         if let Some(changes) = decode_changes(Bytes::from(body.clone())) {
             let mut frame = Vec::new();
-            encode_frame(|body| encode_changes(&changes, body), FIRST, 0, HEADER.salt, &mut frame);
-            let read = Frame::read(&frame, &HEADER).map(|frame| Bytes::copy_from_slice(frame.body));
+            encode_frame(|body| encode_changes(&changes, body), FIRST, 0, &HEADER, &mut frame);
+            let frame = Bytes::from(frame);
+            let read = Frame::read(&frame, &HEADER).and_then(|it| it.body(&frame));
             prop_assert_eq!(read.and_then(decode_changes), Some(changes));
         }
         max_synced_bytes(&body, &HEADER);

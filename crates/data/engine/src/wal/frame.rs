@@ -1,4 +1,4 @@
-//! Pure. The WAL file format, version 2. Integers are little-endian; sizes below are in bytes.
+//! Pure. The WAL file format, version 3. Integers are little-endian; sizes below are in bytes.
 //!
 //! A file starts with a header: `rkv-jnl` and the format version (8 in total), the file number (8),
 //! the number (8) and length (8) of the previous file, whether that file was fully synced (1), a
@@ -9,24 +9,36 @@
 //! (8), a body checksum (4), and a header checksum (4). The header checksum is seeded with the
 //! salt, so a client's value cannot pass for a frame and a corrupt length is never trusted. The
 //! body lists changes: column family and kind (1), key length (2), value length (4), key, and
-//! value.
+//! value. A long body may be stored [compressed](crate::packing), and then starts with a byte that
+//! no change starts with. The length and the checksum are those of the stored form.
 //!
-//! In version 1, frames have no term or index, and an empty frame only records the synced length.
+//! In version 2, no body is compressed. In version 1, frames also have no term or index, and an
+//! empty frame only records the synced length.
+
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::FrameLocation;
+use crate::packing::{compress, decompressed_bytes, unpack};
 use crate::position::Position;
 use crate::{Change, ColumnFamily};
 
 pub(crate) const HEADER_BYTES: usize = 41;
 
 const MAGIC: &[u8; 7] = b"rkv-jnl";
-pub(crate) const FORMAT: u8 = 2;
+pub(crate) const FORMAT: u8 = 3;
+pub(crate) const FORMAT_WITHOUT_COMPRESSION: u8 = 2;
 const FORMAT_WITHOUT_POSITIONS: u8 = 1;
 const MARKER: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
 const CHANGE_HEADER_BYTES: usize = 7;
+/// The sizes of the bodies that are compressed. A shorter one would save few disk blocks, and delay
+/// a lightly loaded shard. A longer one would need too much memory for its copy.
+pub(crate) const COMPRESSED_BODY_BYTES: RangeInclusive<usize> = 16 << 10..=4 << 20;
+/// With longer changes on average, compression would take much of the time of their commands.
+pub(crate) const MAX_COMPRESSED_CHANGE_BYTES: usize = 600;
 
 /// What a WAL header records about the previous file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,17 +110,27 @@ impl WalHeader {
 }
 
 /// Replaces the contents of `frame` with a new frame. `put_body` appends the body in the format of
-/// [`encode_changes`].
+/// [`encode_changes`]. Returns the length that the frame would have without compression.
 pub(crate) fn encode_frame(
     put_body: impl FnOnce(&mut Vec<u8>),
     position: Position,
     synced_bytes: u64,
-    salt: u32,
+    wal: &WalHeader,
     frame: &mut Vec<u8>,
-) {
+) -> usize {
     frame.clear();
     frame.put_bytes(0, frame_header_bytes(FORMAT));
     put_body(frame);
+    let n_plain_bytes = frame.len();
+    let (_, body) = frame.split_at(frame_header_bytes(FORMAT));
+    if wal.format > FORMAT_WITHOUT_COMPRESSION
+        && COMPRESSED_BODY_BYTES.contains(&body.len())
+        && value_lengths(body).nth(body.len() / MAX_COMPRESSED_CHANGE_BYTES).is_some()
+        && let Some(compressed) = compress(body)
+    {
+        frame.truncate(frame_header_bytes(FORMAT));
+        frame.put_slice(&compressed);
+    }
     let (header, body) = frame.split_at_mut(frame_header_bytes(FORMAT));
     let (header, mut header_crc) = header.split_at_mut(header.len() - CHECKSUM_BYTES);
     let mut rest = &mut *header;
@@ -118,7 +140,8 @@ pub(crate) fn encode_frame(
     rest.put_u64_le(position.term);
     rest.put_u64_le(position.index);
     rest.put_u32_le(crc32fast::hash(body));
-    header_crc.put_u32_le(checksum(header, salt));
+    header_crc.put_u32_le(checksum(header, wal.salt));
+    n_plain_bytes
 }
 
 /// Appends the encoded changes to `bytes`. The inverse of [`decode_changes`].
@@ -144,7 +167,8 @@ const fn frame_header_bytes(format: u8) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
     header: &'a [u8],
-    pub(crate) body: &'a [u8],
+    /// The stored form of the body.
+    body: &'a [u8],
     pub(crate) position: Position,
     /// The file's synced length when this frame was written. If nonzero, all earlier files were
     /// synced too.
@@ -185,6 +209,19 @@ impl<'a> Frame<'a> {
 
     pub(crate) const fn len(&self) -> usize {
         self.header.len() + self.body.len()
+    }
+
+    /// Returns the encoded changes, or `None` if they cannot be decompressed. The frame must have
+    /// been read from a part of `bytes`.
+    pub(crate) fn body(&self, bytes: &Bytes) -> Option<Bytes> {
+        unpack(bytes.slice_ref(self.body)).ok()
+    }
+
+    /// The location of this frame, if it starts at `offset` in that file.
+    pub(crate) fn location(&self, wal_number: u64, offset: u64) -> FrameLocation {
+        let n_body_bytes = self.body.len().max(decompressed_bytes(self.body) as usize);
+        let n_plain_bytes = (self.header.len() + n_body_bytes) as u64;
+        FrameLocation { wal_number, offset, n_bytes: self.len() as u64, n_plain_bytes }
     }
 }
 
@@ -233,16 +270,19 @@ pub fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
 
 /// Whether any change in the output of [`encode_changes`] has a value of at least `min_bytes`.
 #[must_use]
-pub fn has_long_value(mut body: &[u8], min_bytes: usize) -> bool {
-    while let [_, k0, k1, v0, v1, v2, v3, rest @ ..] = body {
+pub fn has_long_value(body: &[u8], min_bytes: usize) -> bool {
+    value_lengths(body).any(|n_bytes| n_bytes >= min_bytes)
+}
+
+/// The length of each change's value in the output of [`encode_changes`].
+fn value_lengths(mut body: &[u8]) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let [_, k0, k1, v0, v1, v2, v3, rest @ ..] = body else { return None };
         let key_bytes = usize::from(u16::from_le_bytes([*k0, *k1]));
         let value_bytes = u32::from_le_bytes([*v0, *v1, *v2, *v3]) as usize;
-        if value_bytes >= min_bytes {
-            return true;
-        }
         body = rest.get(key_bytes + value_bytes..).unwrap_or_default();
-    }
-    false
+        Some(value_bytes)
+    })
 }
 
 /// Computes the salted checksum of a frame header, excluding the marker.

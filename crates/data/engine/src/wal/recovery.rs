@@ -243,8 +243,9 @@ impl Iterator for WalReader {
     fn next(&mut self) -> Option<Commit> {
         loop {
             let frame = Frame::read(self.wal.get(self.at..)?, &self.header)?;
-            let changes = decode_changes(self.wal.slice_ref(frame.body))?;
-            let (offset, n_bytes, position) = (self.at as u64, frame.len() as u64, frame.position);
+            let changes = decode_changes(frame.body(&self.wal)?)?;
+            let (location, position) =
+                (frame.location(self.header.number, self.at as u64), frame.position);
             self.at += frame.len();
             self.synced_bytes = self.synced_bytes.max(frame.synced_bytes);
             let has_position = position > Position::default();
@@ -257,7 +258,6 @@ impl Iterator for WalReader {
             // Skip the empty frames of format 1, which only record the synced length.
             if has_position || !changes.is_empty() {
                 self.changes_end = self.at;
-                let location = FrameLocation { wal_number: self.header.number, offset, n_bytes };
                 return Some(Commit { position, location, changes });
             }
         }

@@ -42,7 +42,7 @@ fn foreign_directories_are_rejected_and_left_unchanged() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     for (dir, format, expected) in [
         (tempfile::tempdir().unwrap(), "rocksdb\n", "is not a ringkv store"),
-        (created(), "ringkv store 17\n", "use the version of ringkv that wrote it"),
+        (created(), "ringkv store 19\n", "use the version of ringkv that wrote it"),
         (created(), "ringkv stone 3\n", "FORMAT is damaged"),
         (created(), "ringkv store 7\n", "FORMAT is damaged"),
         (created(), "", "FORMAT is damaged"),

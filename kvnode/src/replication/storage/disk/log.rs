@@ -90,7 +90,7 @@ impl Storage for ReplicaStorage {
         let mut n_bytes = 0;
         let mut entries = Vec::new();
         while let Some(index) = Some(low + entries.len() as u64).filter(|index| *index < high) {
-            let frame_bytes = self.entries.location(index).map(|(_, frame)| frame.n_bytes);
+            let frame_bytes = self.entries.location(index).map(|(_, frame)| frame.n_plain_bytes);
             // One span of flushed entries makes a message by itself.
             if !entries.is_empty() && frame_bytes.is_none_or(|it| n_bytes + it > max_bytes) {
                 break;
@@ -102,7 +102,7 @@ impl Storage for ReplicaStorage {
             }
             let room = max_bytes.saturating_sub(n_bytes);
             let (span, bodies) = self.read(index..high, room, is_for_sending)?;
-            n_bytes += span.frames.n_bytes;
+            n_bytes += span.frames.n_plain_bytes;
             let read = (span.first_index..high).zip(bodies).skip_while(|(at, _)| *at < index);
             let term = span.last.term;
             entries.extend(read.map(|(index, body)| decode_entry(Position { index, term }, body)));
