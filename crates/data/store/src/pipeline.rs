@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use super::BatchNo;
 use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
-use super::records::Records;
+use super::records::{Records, drop_overwritten};
 use super::sweep::LateEntries;
 use super::write_counts::WriteCounts;
 
@@ -417,6 +417,9 @@ impl Pipeline {
 
     fn changes(&self, batches: &[SealedBatch]) -> Vec<Change> {
         let mut changes = self.records.changes(batches.iter().flat_map(|batch| &*batch.ops));
+        if batches.len() > 1 {
+            drop_overwritten(&mut changes);
+        }
         for receipts in batches.iter().filter_map(|batch| batch.receipts.as_deref()) {
             changes.extend_from_slice(receipts);
         }

@@ -221,6 +221,25 @@ impl Records {
     }
 }
 
+/// Drops the large records that a later one in the same commit replaces. Each batch that changes a
+/// collection rewrites its upper pages, and often the same leaf. Small ones are not worth a lookup.
+pub(super) fn drop_overwritten(changes: &mut Vec<Change>) {
+    let mut written_later = HashSet::new();
+    changes.reverse();
+    changes.retain(|change| match change {
+        Change::Put(ColumnFamily::Records, key, record) if record.len() >= LARGE_VALUE_BYTES => {
+            written_later.insert(key.clone())
+        }
+        // A reader may see part of the commit, and must not apply this header to an older value.
+        Change::Put(ColumnFamily::Headers, key, _) => {
+            written_later.remove(key);
+            true
+        }
+        _ => true,
+    });
+    changes.reverse();
+}
+
 /// Combines a scan of records with one of their separate headers.
 pub(super) fn join(
     records: RawScan<LazyValue>,

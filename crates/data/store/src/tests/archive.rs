@@ -18,6 +18,38 @@ fn log_of(store: &Store) -> Vec<Change> {
 }
 
 #[test]
+fn batches_that_share_a_commit_log_a_large_record_once() {
+    for n_batches in [10, 100] {
+        let config = StoreConfig::small(Durability::Always);
+        let store = Store::without_thread(Arc::new(MemoryEngine::default()), config);
+        let (mut writer, key) = (store.writer().unwrap(), RecordKey::new(b"a"));
+        let large = |version| record(version, &"v".repeat(LARGE_VALUE_BYTES));
+        mark(&mut writer, 1);
+        for version in 1..=n_batches {
+            writer.write(Op::Put(key.clone(), large(version)));
+            writer.seal(BlockingLimit::None);
+        }
+        mark(&mut writer, 2);
+        store.sync().unwrap();
+        let mut log = log_of(&store);
+        log.retain(|change| change.parts().0 == ColumnFamily::Records);
+        assert!(
+            log == [Change::Put(ColumnFamily::Records, key.as_bytes().clone(), large(n_batches))]
+        );
+    }
+}
+
+#[test]
+fn a_record_that_gets_a_separate_header_is_logged_even_if_it_is_overwritten() {
+    let put = |cf, byte| Change::Put(cf, "a".into(), vec![byte; LARGE_VALUE_BYTES].into());
+    let record = |byte| put(ColumnFamily::Records, byte);
+    let mut changes = vec![record(1), record(2), put(ColumnFamily::Headers, 3), record(4)];
+    let expected = changes[1..].to_vec();
+    crate::records::drop_overwritten(&mut changes);
+    assert!(changes == expected);
+}
+
+#[test]
 fn a_marker_ends_its_log_entry() {
     let config = StoreConfig::small(Durability::Always);
     let store = Store::without_thread(Arc::new(MemoryEngine::default()), config);
