@@ -2,9 +2,9 @@
 //! that node to the root.
 //!
 //! No update leaves an interior node with one child, so the height is logarithmic. A stored tree
-//! may still have such nodes. Each is merged with a sibling when an update passes through it.
+//! may still have such nodes. Each is merged with a sibling when a single update passes
+//! through it.
 
-use std::iter::Peekable;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -14,10 +14,12 @@ use crate::node::{Entry, FIRST_ENTRY, Link, Node, put_entry, put_link};
 use crate::search::Step;
 use crate::{Builder, Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
-/// A node that shrinks below this size is merged with a sibling, if both fit into one page.
-const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
-/// An update adds entries to a leaf until they have this size. It is then split into full pages.
-const MAX_MERGED_BYTES: usize = 32 << 10;
+/// A node that shrinks below this fraction of a page is merged with a sibling, if both fit into one.
+const UNDERFULL_DIVISOR: usize = 4;
+/// The size above which [`Tree::insert_volatile`] has leaves split.
+const SMALL_LEAF_BYTES: usize = PAGE_BYTES / 2;
+/// A lower tree keeps full leaves, because it is often read whole.
+const MIN_LEVEL_FOR_SMALL_LEAVES: u8 = 2;
 
 impl Tree {
     /// Sets the value of a key, and returns the previous one.
@@ -27,46 +29,35 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> Result<Option<Bytes>, P::Error> {
+        self.set(pages, key, value, false)
+    }
+
+    /// Like [`Self::insert`], for a value that is likely to keep changing. If it replaces one in a
+    /// large tree, this and the later updates of this `Tree` split the leaves that they change at
+    /// half the usual size. Further changes to those leaves then rewrite half as many bytes.
+    pub fn insert_volatile<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>, P::Error> {
+        self.set(pages, key, value, self.root.level() >= MIN_LEVEL_FOR_SMALL_LEAVES)
+    }
+
+    fn set<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        key: &[u8],
+        value: &[u8],
+        is_volatile: bool,
+    ) -> Result<Option<Bytes>, P::Error> {
         let mut path = Vec::new();
         let previous = self.seek_key(pages, key, |step| path.push(step))?;
         if previous.as_deref() != Some(value) {
+            self.has_small_leaves |= is_volatile && previous.is_some();
             self.splice(pages, path, encoded(key, value), previous.is_none().into())?;
         }
         Ok(previous)
-    }
-
-    /// Takes the next keys and values that belong into one leaf, and sets them in a single update.
-    /// The keys must be strictly ascending.
-    pub fn insert_in_leaf<'e, P: PageSource>(
-        &mut self,
-        pages: &mut P,
-        entries: &mut Peekable<impl Iterator<Item = (&'e [u8], &'e [u8])>>,
-    ) -> Result<(), P::Error> {
-        let Some((first, _)) = entries.peek() else { return Ok(()) };
-        let mut path = Vec::new();
-        self.seek_key(pages, first, |step| path.push(step))?;
-        let (Step { node, span }, parents) = path.split_last_mut().ok_or(Corrupt)?;
-        let mut next_leaf = None;
-        for parent in &*parents {
-            next_leaf = parent.node.entry_at(parent.span.end)?.map(|it| it.key).or(next_leaf);
-        }
-        let (mut merged, mut delta) = (Vec::new(), 0);
-        span.end = span.start;
-        while merged.len() < MAX_MERGED_BYTES
-            && let Some((key, value)) = entries.next_if(|it| next_leaf.is_none_or(|end| it.0 < end))
-        {
-            while let Some(old) = node.entry_at(span.end)?.filter(|old| old.key <= key) {
-                span.end = old.span.end;
-                if old.key == key {
-                    delta -= 1;
-                } else {
-                    merged.extend_from_slice(node.slice(old.span));
-                }
-            }
-            put_entry(&mut merged, key, value);
-            delta += 1;
-        }
-        self.splice(pages, path, merged, delta)
     }
 
     /// Removes a key, and returns its value.
@@ -201,7 +192,7 @@ impl Tree {
             && let Some(level) = self.root.level().checked_add(1)
         {
             let root = self.root.clone();
-            let pieces = root.split()?;
+            let pieces = root.split(PAGE_BYTES)?;
             if pieces.len() < 2 {
                 break;
             }
@@ -252,19 +243,38 @@ impl Tree {
         let (entry, mut links) = (parent.entry()?, Vec::new());
         let Link { page, count } = entry.link()?;
         let count = count.checked_add_signed(delta).ok_or(Corrupt)?;
-        let is_underfull =
-            after.end() < before.end().min(MIN_PAGE_BYTES) || after.has_one_child()?;
+        let min_bytes = self.page_bytes(after) / UNDERFULL_DIVISOR;
+        let is_underfull = after.end() < before.end().min(min_bytes) || after.has_one_child()?;
         if after.is_empty() {
             self.changes.free(page);
         } else if is_underfull && let Some(span) = self.merge(pages, parent, after, &mut links)? {
             parent.span = span;
-        } else if after.end() > PAGE_BYTES {
-            self.store_pieces(&entry, Some(before), after, &mut links)?;
         } else {
-            let page = self.changes.replace(page, after)?;
-            put_link(&mut links, entry.key, Link { page, count });
+            self.store_child(&entry, before, after, Link { page, count }, &mut links)?;
         }
         Ok(links)
+    }
+
+    /// The size above which this node is split.
+    fn page_bytes(&self, node: &Node) -> usize {
+        if self.has_small_leaves && node.level() == 0 { SMALL_LEAF_BYTES } else { PAGE_BYTES }
+    }
+
+    /// Stores `after` in place of the child of `entry`, and appends the links to it or its pieces.
+    /// `link` has the child's page and its new count.
+    pub(crate) fn store_child(
+        &mut self,
+        entry: &Entry<'_>,
+        before: &Node,
+        after: &Node,
+        link: Link,
+        links: &mut Vec<u8>,
+    ) -> Result<(), Corrupt> {
+        if after.end() > self.page_bytes(after) {
+            return self.store_pieces(entry, Some(before), after, links);
+        }
+        put_link(links, entry.key, Link { page: self.changes.replace(link.page, after)?, ..link });
+        Ok(())
     }
 
     /// Splits `node`, stores the pieces in place of the child of `entry`, and appends their links.
@@ -277,7 +287,7 @@ impl Tree {
         links: &mut Vec<u8>,
     ) -> Result<(), Corrupt> {
         let page = entry.link()?.page;
-        let pieces = node.split()?;
+        let pieces = node.split(self.page_bytes(node))?;
         // A push next to a long element must not rewrite it.
         let unchanged = pieces.iter().position(|piece| Some(&piece.node) == stored);
         for (index, piece) in pieces.iter().enumerate() {
@@ -315,7 +325,8 @@ impl Tree {
             } else {
                 ((&entry, node), (&other, &sibling))
             };
-            let fits = left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES;
+            let fits =
+                left_node.end() + right.key.len() + right_node.end() <= self.page_bytes(node);
             if fits || node.has_one_child()? {
                 self.store_pieces(left, None, &left_node.joined(right.key, right_node)?, links)?;
                 self.changes.free(right.link()?.page);

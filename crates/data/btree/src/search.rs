@@ -186,7 +186,7 @@ impl Tree {
 /// Compares like `Ord`. Keys usually differ within a few bytes, which is too few to pay for a call
 /// of `memcmp`.
 #[inline(always)]
-fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
+pub(crate) fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
     const INLINE_BYTES: usize = 8;
     for _ in 0..INLINE_BYTES {
         match (one.split_off_first(), other.split_off_first()) {

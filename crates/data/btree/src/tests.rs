@@ -71,15 +71,15 @@ impl Stored {
         n_bytes
     }
 
-    /// Returns the number of updates.
-    fn insert_sorted(&mut self, entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> usize {
+    /// Returns the entries that have been replaced.
+    fn insert_sorted(&mut self, entries: &BTreeMap<Vec<u8>, Vec<u8>>) -> Entries {
         let mut entries = entries.iter().map(|(key, value)| (&key[..], &value[..])).peekable();
-        let mut n_updates = 0;
+        let mut replaced = Entries::new();
         while entries.peek().is_some() {
-            self.tree.insert_in_leaf(&mut self.pages, &mut entries).unwrap();
-            n_updates += 1;
+            let record = |key: &[u8], old: &[u8]| replaced.push((key.into(), old.into()));
+            self.tree.insert_sorted(&mut self.pages, &mut entries, record).unwrap();
         }
-        n_updates
+        replaced
     }
 
     fn read(&mut self, ranks: Range<u64>, direction: Direction) -> Result<Entries, Corrupt> {
@@ -178,7 +178,8 @@ proptest! {
                 let found = Found { rank: rank as u64, value: previous.clone() };
                 prop_assert_eq!(tree.find(pages, &key), Ok(found));
                 if kind < 4 {
-                    prop_assert_eq!(tree.insert(pages, &key, &value), Ok(previous));
+                    let insert = if kind < 2 { Tree::insert } else { Tree::insert_volatile };
+                    prop_assert_eq!(insert(tree, pages, &key, &value), Ok(previous));
                     model.insert(rank, (key, value));
                 } else {
                     prop_assert_eq!(tree.remove(pages, &key), Ok(previous));
@@ -206,7 +207,9 @@ proptest! {
                     model.remove(key);
                 }
             } else {
-                stored.insert_sorted(&changes);
+                let present = changes.keys().filter_map(|key| model.get_key_value(key));
+                let present = present.map(|(key, old): (&Vec<u8>, &Vec<u8>)| (key.clone(), old.clone()));
+                prop_assert!(stored.insert_sorted(&changes) == Vec::from_iter(present));
                 model.extend(changes);
             }
             stored.save();
@@ -269,6 +272,9 @@ proptest! {
         prop_assert!(n_read <= 300);
         let Stored { tree, pages } = &mut stored;
         let _ = tree.clone().insert(pages, &key_of(250, 200), b"");
+        let keys = [key_of(150, 200), key_of(350, 200)];
+        let mut entries = keys.iter().map(|key| (&key[..], &[][..])).peekable();
+        let _ = tree.clone().insert_sorted(pages, &mut entries, |_, _| ());
         let _ = tree.remove_range(pages, 20..280);
     }
 }
@@ -288,13 +294,13 @@ fn the_cost_of_an_update_hardly_depends_on_the_size() {
 }
 
 #[test]
-fn sorted_entries_take_at_most_one_update_for_each_page() {
+fn sorted_entries_read_each_page_at_most_once() {
     for len in [2_000_u32, 20_000] {
         let entry = |n: u32| (n.to_be_bytes().to_vec(), vec![0; 16]);
         let mut stored = Stored::of((0..len).step_by(2).map(entry));
         let n_pages = stored.pages.all.len();
-        assert!(stored.insert_sorted(&(1..len).step_by(2).map(entry).collect()) <= n_pages);
-        assert!(stored.insert_sorted(&(len..2 * len).map(entry).collect()) <= n_pages / 4);
+        stored.insert_sorted(&(1..len).step_by(2).chain(len..2 * len).map(entry).collect());
+        assert!(stored.pages.n_reads <= n_pages);
         stored.save();
         stored.check(&(0..2 * len).map(entry).collect(), 0..0);
     }
@@ -351,4 +357,46 @@ fn a_cursor_can_seek_and_advance_in_turn() {
         assert_eq!(cursor.seek(&mut pages, b"z"), Ok(None));
         assert_eq!(cursor.advance(&mut pages), Ok(None));
     }
+}
+
+#[test]
+fn sorted_entries_that_change_nothing_write_no_page() {
+    let entry = |n: u32| (n.to_be_bytes().to_vec(), vec![0; 16]);
+    let mut stored = Stored::of((0..20_000).map(entry));
+    stored.insert_sorted(&(0..20_000).step_by(9).map(entry).collect());
+    assert_eq!(stored.tree.into_changes().count(), 0);
+}
+
+#[test]
+fn a_missing_page_costs_only_the_sorted_entries_that_belong_there() {
+    let entry = |n: u32| (n.to_be_bytes().to_vec(), vec![0; 16]);
+    let mut stored = Stored::of((0..8_000).step_by(2).map(entry));
+    let missing = stored.pages.all.remove(&30).unwrap();
+    let added = Entries::from_iter((1..8_000).step_by(2).map(entry));
+    let mut entries = added.iter().map(|(key, value)| (&key[..], &value[..])).peekable();
+    let mut n_failures = 0;
+    while entries.peek().is_some() {
+        let result = stored.tree.insert_sorted(&mut stored.pages, &mut entries, |_, _| ());
+        n_failures += u64::from(result.is_err());
+    }
+    stored.pages.all.insert(30, missing);
+    let n_read = stored.read(0..u64::MAX, Direction::Forward).unwrap().len() as u64;
+    assert!((1..60).contains(&n_failures));
+    assert_eq!([n_read, stored.tree.len()], [8_000 - n_failures; 2]);
+}
+
+#[test]
+fn overwriting_volatile_values_halves_the_leaves_of_large_trees() {
+    type Insert = fn(&mut Tree, &mut Pages, &[u8], &[u8]) -> Result<Option<Bytes>, Corrupt>;
+    let leaf_bytes = |len: u32, insert: Insert| {
+        let mut stored = Stored::of((0..len).map(|n| (n.to_be_bytes().into(), vec![0; 15])));
+        insert(&mut stored.tree, &mut stored.pages, &[0, 0, 1, 0], &[1; 15]).unwrap();
+        stored.save();
+        insert(&mut stored.tree, &mut stored.pages, &[0, 0, 1, 0], &[2; 15]).unwrap();
+        stored.tree.into_changes().filter_map(|(_, page)| page).map(|it| it.len()).sum::<usize>()
+    };
+    for len in [10_000, 100_000] {
+        assert!(leaf_bytes(len, Tree::insert_volatile) <= PAGE_BYTES / 2);
+    }
+    assert_eq!(leaf_bytes(1_000, Tree::insert_volatile), leaf_bytes(1_000, Tree::insert));
 }

@@ -15,6 +15,7 @@ mod garbage;
 mod head;
 mod members;
 mod relocate;
+mod sorted;
 mod work;
 
 use std::ops::{ControlFlow, Range};
@@ -38,6 +39,7 @@ pub use members::{member_key, member_of, random_ranks};
 pub use relocate::{
     MAX_COPIED_BYTES, Part, append_part, copy, flatten, read_part, relocate, store_flat,
 };
+pub(crate) use sorted::is_worth_sorting;
 pub use work::{MAX_BYTES_READ, MAX_ELEMENTS, MAX_LOOKUPS, Work};
 
 /// A collection that a command is working on. Reads and insertions count towards the command's
@@ -263,18 +265,15 @@ impl Collection {
         self.update(ctx, |tree, pages| or_absent(tree.insert(pages, key, value)))
     }
 
-    /// Like [`Self::insert`] for strictly ascending keys, with one update for each leaf.
-    pub(crate) fn insert_sorted<'e>(
+    /// Like [`Self::insert`]. See [`Tree::insert_volatile`].
+    pub(crate) fn insert_volatile(
         &mut self,
         ctx: &mut Context<'_>,
-        entries: impl Iterator<Item = (&'e [u8], &'e [u8])>,
-    ) -> Result<(), CommandError> {
-        let mut entries = entries.peekable();
-        while entries.peek().is_some() {
-            ctx.work.look_up(1)?;
-            self.update(ctx, |tree, pages| tree.insert_in_leaf(pages, &mut entries))?;
-        }
-        Ok(())
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>, CommandError> {
+        ctx.work.look_up(1)?;
+        self.update(ctx, |tree, pages| or_absent(tree.insert_volatile(pages, key, value)))
     }
 
     /// Removes a key, and returns its value.

@@ -8,7 +8,7 @@ use resp::commands::Id;
 use store::RecordKey;
 
 use super::collection::{
-    Batch, Collection, Direction, Operation, member_key, member_of, random_ranks,
+    Batch, Collection, Direction, Operation, is_worth_sorting, member_key, member_of, random_ranks,
 };
 use super::list::{NOT_POSITIVE, at_least, bulks, check_elements, length, negatable};
 use super::{
@@ -81,10 +81,20 @@ fn ordered(mut members: Vec<Bytes>) -> Vec<Bytes> {
 fn add(ctx: &mut Context<'_>) -> CommandResult {
     let mut set = open(ctx, ctx.key)?;
     check_elements(ctx, 2)?;
-    let mut n_added = 0;
-    for member in ctx.command.args().skip(2) {
-        n_added += usize::from(set.insert(ctx, &member_key(&[], member), &[])?.is_none());
+    let (len_before, n_members) = (set.len(), ctx.command.len() - 2);
+    let keys = ctx.command.args().skip(2).map(|member| member_key(&[], member));
+    if is_worth_sorting(ctx, n_members) {
+        ctx.work.look_up(n_members)?;
+        let mut keys: Vec<_> = keys.collect();
+        keys.sort_unstable();
+        keys.dedup();
+        set.insert_sorted(ctx, keys.iter().map(|key| (&key[..], &[][..])))?;
+    } else {
+        for key in keys {
+            set.insert(ctx, &key, &[])?;
+        }
     }
+    let n_added = (set.len() - len_before) as usize;
     if n_added > 0 {
         set.save(ctx)?;
     }

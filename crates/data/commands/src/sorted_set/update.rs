@@ -1,14 +1,16 @@
 //! Pure. The commands that add, remove and pop members.
 
+use std::collections::BTreeSet;
+
 use resp::is_keyword;
 use resp::redis::parse_timeout_seconds;
 use store::{Kind, RecordKey};
 
 use super::interval::{By, Interval, slice};
-use super::layout::{Member, decode_score, encode_score, n_members, name_key, score_key};
+use super::layout::{Member, decode_score, encode_score, n_members, name_key, name_of, score_key};
 use super::trim::{remove_ranks, remove_read};
 use super::{double, integer, open, parse_score, score_of, with_score};
-use crate::collection::{Batch, Collection, Direction};
+use crate::collection::{Batch, Collection, Direction, is_worth_sorting};
 use crate::list::{MultiPop, NOT_POSITIVE, at_least};
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
@@ -63,6 +65,12 @@ impl Options {
         }
     }
 
+    /// Whether the new score of a member may depend on its old one.
+    const fn reads_old_score(&self) -> bool {
+        let Self { only_absent, only_present, only_greater, only_less, increment, .. } = *self;
+        only_absent || only_present || only_greater || only_less || increment
+    }
+
     /// Returns the score to give `member`, or `None` if a condition does not hold.
     fn new_score(
         &self,
@@ -71,7 +79,7 @@ impl Options {
         member: &Member,
     ) -> Result<Option<f64>, CommandError> {
         let Self { only_absent, only_present, only_greater, only_less, increment, .. } = *self;
-        if !(only_absent || only_present || only_greater || only_less || increment) {
+        if !self.reads_old_score() {
             return Ok(Some(member.score));
         }
         let Some(old) = score_of(set, ctx, &member.name)? else {
@@ -103,12 +111,19 @@ pub(super) fn add_members(
 ) -> CommandResult {
     let mut set = open(ctx)?;
     let (mut n_added, mut n_changed, mut last_score) = (0, 0, None);
-    for member in members {
-        last_score = options.new_score(&set, ctx, member)?;
-        if let Some(score) = last_score {
-            let outcome = set_score(&mut set, ctx, &member.name, score)?;
-            n_added += u64::from(outcome == Outcome::Added);
-            n_changed += u64::from(outcome != Outcome::Unchanged);
+    if !options.reads_old_score()
+        && is_worth_sorting(ctx, members.len())
+        && let Some(entries) = sorted_by_name(members)
+    {
+        (n_added, n_changed) = set_scores(&mut set, ctx, &entries)?;
+    } else {
+        for member in members {
+            last_score = options.new_score(&set, ctx, member)?;
+            if let Some(score) = last_score {
+                let outcome = set_score(&mut set, ctx, &member.name, score)?;
+                n_added += u64::from(outcome == Outcome::Added);
+                n_changed += u64::from(outcome != Outcome::Unchanged);
+            }
         }
     }
     if n_changed > 0 {
@@ -127,7 +142,7 @@ fn set_score(
     score: f64,
 ) -> Result<Outcome, CommandError> {
     let encoded = encode_score(score);
-    let outcome = match set.insert(ctx, &name_key(name), &encoded)? {
+    let outcome = match set.insert_volatile(ctx, &name_key(name), &encoded)? {
         None => Outcome::Added,
         Some(old) if *old == encoded => return Ok(Outcome::Unchanged),
         Some(old) => {
@@ -137,6 +152,41 @@ fn set_score(
     };
     set.insert(ctx, &score_key(score, name), &[])?;
     Ok(outcome)
+}
+
+/// The entries of the members in the index by name, in order. Returns `None` if a name is repeated.
+fn sorted_by_name(members: &[Member]) -> Option<Vec<(Vec<u8>, [u8; 8])>> {
+    let entries = members.iter().map(|it| (name_key(&it.name), encode_score(it.score)));
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_unstable();
+    entries.is_sorted_by(|one, next| one.0 < next.0).then_some(entries)
+}
+
+/// Like [`set_score`], for the output of [`sorted_by_name`]. Returns how many members it has added,
+/// and how many it has added or updated.
+fn set_scores(
+    set: &mut Collection,
+    ctx: &mut Context<'_>,
+    entries: &[(Vec<u8>, [u8; 8])],
+) -> Result<(u64, u64), CommandError> {
+    ctx.work.look_up(entries.len())?;
+    let by_score =
+        |key: &[u8], score: &[u8]| decode_score(score).map(|it| score_key(it, name_of(key)));
+    let mut replaced = Vec::new();
+    let by_name = entries.iter().map(|(key, score)| (&key[..], &score[..]));
+    set.replace_sorted(ctx, by_name, |key, old| replaced.push(by_score(key, old)))?;
+    let n_added = entries.len() - replaced.len();
+    let mut old_keys = replaced.into_iter().collect::<Result<BTreeSet<_>, _>>()?;
+    let new_keys = entries.iter().map(|(key, score)| by_score(key, score));
+    let mut new_keys = new_keys.collect::<Result<Vec<_>, _>>()?;
+    new_keys.retain(|key| !old_keys.remove(key));
+    new_keys.sort_unstable();
+    ctx.work.look_up(new_keys.len())?;
+    for key in old_keys {
+        set.remove(ctx, &key)?;
+    }
+    set.insert_sorted(ctx, new_keys.iter().map(|key| (&key[..], &[][..])))?;
+    Ok((n_added as u64, new_keys.len() as u64))
 }
 
 pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {

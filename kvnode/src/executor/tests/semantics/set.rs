@@ -67,3 +67,13 @@ fn a_scan_returns_small_integer_sets_and_sorted_sets_in_order() {
     fixture.call("SET text 1");
     assert_eq!(fixture.call("ZSCAN text x"), "ERR invalid cursor");
 }
+
+#[test]
+fn many_members_count_once_each() {
+    let mut fixture = Fixture::at(1_000_000);
+    for (numbers, expected) in [(0..2_000, "1000"), (1_000..3_000, "500"), (0..3_000, "0")] {
+        let members: String = numbers.map(|n| format!(" m{}", n / 2)).collect();
+        assert_eq!(fixture.call(&format!("SADD s{members}")), expected);
+    }
+    assert_eq!(fixture.call("SMISMEMBER s m0 m1499 m1500"), "[1, 1, 0]");
+}

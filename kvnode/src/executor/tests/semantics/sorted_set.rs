@@ -33,14 +33,37 @@ fn a_command_over_a_limit_changes_nothing() {
 #[test]
 fn a_command_without_effect_writes_nothing() {
     let mut fixture = Fixture::at(1_000_000);
-    fill(&mut fixture, "z", 2);
+    fill(&mut fixture, "z", 20);
     fixture.sync();
+    let same = format!("ZADD z CH{}", String::from_iter((0..20).map(|n| format!(" {n} m{n}"))));
     let before = fixture.stored("z");
-    for command in ["ZADD z 1 m1", "ZADD z GT 0 m1", "ZREM z x", "ZREMRANGEBYSCORE z 5 9"] {
+    for command in [&same, "ZADD z 1 m1", "ZADD z GT 0 m1", "ZREM z x", "ZREMRANGEBYSCORE z 50 90"]
+    {
         assert_eq!(fixture.call(command), "0", "{command}");
     }
     fixture.sync();
     assert!(before.is_some() && fixture.stored("z") == before);
+}
+
+#[test]
+fn many_members_are_added_like_single_ones() {
+    let mut fixture = Fixture::at(1_000_000);
+    // The rounds add, update and repeat scores. The last one also repeats names.
+    for (step, n_names, option) in
+        [(3, 5_000, ""), (2, 5_000, " CH"), (5, 5_000, ""), (1, 90, " CH")]
+    {
+        let pair = |n: usize| format!(" {} m{}", n * step % 4 * step, n * step % n_names);
+        let pairs = Vec::from_iter((0..400).map(pair));
+        let mut add = |key, pairs: &str| fixture.call(&format!("ZADD {key}{option}{pairs}"));
+        let counts = pairs.iter().map(|pair| add("single", pair).parse::<u64>().unwrap());
+        let expected = counts.sum::<u64>().to_string();
+        assert_eq!(add("many", &pairs.concat()), expected, "step {step}");
+        for read in ["ZRANGE # 0 -1 WITHSCORES", "ZSCAN # 0 COUNT 5000"] {
+            let [single, many] =
+                ["single", "many"].map(|key| fixture.reply(&read.replace('#', key)));
+            assert!(single == many, "{read} after step {step}");
+        }
+    }
 }
 
 #[test]
