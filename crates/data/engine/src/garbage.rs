@@ -83,6 +83,20 @@ impl Tolerance {
         }
     }
 
+    /// Makes a quiet store busy if the writes of the last `elapsed` will soon fill a memtable. A
+    /// collection flushes that memtable early, so the store could otherwise stay quiet for good.
+    pub(super) fn after_growth(
+        self,
+        config: &StoreConfig,
+        n_bytes: u64,
+        elapsed: Duration,
+    ) -> Self {
+        let busy_time = config.garbage_interval * BUSY_INTERVALS;
+        let expected_bytes = n_bytes as f64 * busy_time.div_duration_f64(elapsed);
+        let fills_memtable = expected_bytes > config.memtable_bytes as f64;
+        if self == Self::Quiet && fills_memtable { Self::Busy } else { self }
+    }
+
     /// The share of dead bytes at which tables are rewritten. It bounds the cost of freeing a byte:
     /// at 20 %, four are written.
     pub(super) const fn dead_percent(self) -> u64 {
@@ -155,6 +169,19 @@ mod tests {
         assert!(is_worth(10_000, 40_000, 1) && !is_worth(9_999, 9_999, 1));
         assert!(!is_worth(10_000, 50_000, 1));
         assert!(is_worth(256_000, 256_000, 250) && !is_worth(255_000, 255_000, 250));
+    }
+
+    #[test]
+    fn a_store_is_busy_before_its_first_memtable_is_full() {
+        let config = StoreConfig::small(Durability::Always);
+        let after = |tolerance: Tolerance, mib: u64, seconds| {
+            tolerance.after_growth(&config, mib << 20, Duration::from_secs(seconds))
+        };
+        assert_eq!(after(Tolerance::Quiet, 6, 10), Tolerance::Busy);
+        for (mib, seconds) in [(5, 10), (15, 120), (0, 0)] {
+            assert_eq!(after(Tolerance::Quiet, mib, seconds), Tolerance::Quiet);
+        }
+        assert_eq!(after(Tolerance::ShortOfSpace, 6, 10), Tolerance::ShortOfSpace);
     }
 
     #[test]

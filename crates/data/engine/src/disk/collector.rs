@@ -33,8 +33,24 @@ pub(super) struct Collector {
     /// The value of [`TRIMMED_AT_KEY`] at the last estimate, and when a collection last started.
     seen_trim_ms: Option<u64>,
     collected_trim_ms: Option<u64>,
+    /// The active memtable at the last estimate.
+    seen_fill: Fill,
     /// The number of trims whose records have been flushed and collected.
     pub(super) n_collected_trims: u64,
+}
+
+/// The size of the active memtable at some time.
+struct Fill {
+    wal_number: u64,
+    n_bytes: u64,
+    at: Instant,
+}
+
+impl Fill {
+    fn of(shared: &Shared) -> Self {
+        let active = &shared.memtables.read().active;
+        Self { wal_number: active.wal_number, n_bytes: active.n_bytes(), at: Instant::now() }
+    }
 }
 
 struct Collection {
@@ -58,6 +74,7 @@ impl Collector {
             ignores_tombstones_until: next_estimate,
             seen_trim_ms: None,
             collected_trim_ms: None,
+            seen_fill: Fill::of(shared),
             n_collected_trims: 0,
         }
     }
@@ -134,6 +151,8 @@ impl Collector {
         let is_settled = std::mem::replace(&mut self.seen_trim_ms, trim_ms) == trim_ms;
         let is_for_trim = is_settled && trim_ms.is_some() && trim_ms != self.collected_trim_ms;
         let tolerance = if is_for_trim { Tolerance::Minimal } else { shared.tolerance() };
+        let (n_new_bytes, elapsed) = self.growth(shared);
+        let tolerance = tolerance.after_growth(&shared.config, n_new_bytes, elapsed);
         let ignores_tombstones =
             self.collection.is_none() && started < self.ignores_tombstones_until;
         let mut trees = Vec::new();
@@ -179,6 +198,14 @@ impl Collector {
                 Some(Collection { trees, awaited_wal, is_incremental: false, is_for_trim });
         }
         Ok(())
+    }
+
+    /// The bytes by which the active memtable has grown since the last call, and in what time.
+    fn growth(&mut self, shared: &Shared) -> (u64, Duration) {
+        let before = std::mem::replace(&mut self.seen_fill, Fill::of(shared));
+        let Fill { wal_number, n_bytes, at } = self.seen_fill;
+        let n_old_bytes = if wal_number == before.wal_number { before.n_bytes } else { 0 };
+        (n_bytes.saturating_sub(n_old_bytes), at - before.at)
     }
 
     fn back_off(&mut self, shared: &Shared) {
