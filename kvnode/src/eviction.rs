@@ -2,7 +2,8 @@
 //!
 //! It keeps a list of [scopes](ScanScope), each under a [`Limit`]: that of the [`shard`], or one of
 //! the [`quotas`] of databases. It counts the writes to each scope, asks for the steps of its scan,
-//! and ranks the keys that these find. A limit only estimates its size, and so decides how much goes.
+//! and ranks the keys that these find. A limit only estimates its size, and so decides how much
+//! is evicted.
 
 mod accesses;
 mod limit;

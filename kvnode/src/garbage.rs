@@ -20,7 +20,8 @@ use crate::executor::{Collected, ControlRequest, ControlSender, live_head, previ
 
 /// Number of garbage lists or collections checked in one step.
 const STEP_ENTRIES: usize = 128;
-/// Limits the pause after a step, so that one on a stalled disk does not suspend the collection for long.
+/// Limits the pause after a step, so that one on a stalled disk does not suspend the collection
+/// for long.
 const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);

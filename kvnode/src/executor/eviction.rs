@@ -91,7 +91,8 @@ impl Executor {
             }
             EvictionRequest::Evict { scanned, is_blocked } => {
                 let (scope, ends_lap) = (scanned.step.scope, scanned.step.after.is_none());
-                was_paced = matches!(scope, ScanScope::Database(it) if self.data.evictor.quotas.delays_write(it));
+                let quotas = &self.data.evictor.quotas;
+                was_paced = matches!(scope, ScanScope::Database(it) if quotas.delays_write(it));
                 let now_ms = self.now_ms();
                 let outcome = evict_selected(&mut self.task_context(), scanned, now_ms);
                 let _ = is_blocked.send(outcome == Some(true));

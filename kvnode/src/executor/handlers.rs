@@ -3,6 +3,7 @@
 mod attempt;
 mod backend;
 mod ballot;
+mod committed;
 mod counts;
 pub(super) mod databases;
 pub(super) mod digests;

@@ -14,7 +14,8 @@ use crate::node::{Entry, FIRST_ENTRY, Link, Node, put_entry, put_link};
 use crate::search::Step;
 use crate::{Builder, Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
-/// A node that shrinks below this fraction of a page is merged with a sibling, if both fit into one.
+/// A node that shrinks below this fraction of a page is merged with a sibling, if both fit
+/// into one.
 const UNDERFULL_DIVISOR: usize = 4;
 /// The size above which [`Tree::insert_volatile`] has leaves split.
 const SMALL_LEAF_BYTES: usize = PAGE_BYTES / 2;

@@ -208,7 +208,8 @@ proptest! {
                 }
             } else {
                 let present = changes.keys().filter_map(|key| model.get_key_value(key));
-                let present = present.map(|(key, old): (&Vec<u8>, &Vec<u8>)| (key.clone(), old.clone()));
+                let present =
+                    present.map(|(key, old): (&Vec<u8>, &Vec<u8>)| (key.clone(), old.clone()));
                 prop_assert!(stored.insert_sorted(&changes) == Vec::from_iter(present));
                 model.extend(changes);
             }

@@ -1,5 +1,6 @@
 //! Pure. The form in which the values of [`ColumnFamily::Records`](super::ColumnFamily) are stored
-//! in SSTs (ADR 34). The memtables and the row cache hold them unpacked. The WAL packs whole frames.
+//! in SSTs (ADR 34). The memtables and the row cache hold them unpacked. The WAL packs whole
+//! frames.
 //!
 //! A value is stored as it is, unless it starts with [`MARKER`], which no record does. That byte is
 //! followed by a tag:

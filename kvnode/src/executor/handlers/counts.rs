@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use ring::{Point, RingRange};
 use store::{Flushes, Slice, WriteCounts};
 
+use super::committed::Committed;
 use super::range::{ChunkResult, SEEK_RECORDS, examine};
-use super::scanned::Committed;
 
 /// The keys that are counted with one seek. Pieces within one slice are merged afterwards.
 const PIECE_KEYS: usize = 256;

@@ -5,7 +5,6 @@
 //! therefore runs the command afterwards as usual, and takes the result of a chunk only if it would
 //! get the same itself: no record that the chunk has covered was written, flushed or has expired.
 
-use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,11 +13,12 @@ use resp::Command;
 use resp::commands::{Id, lookup};
 use ring::{KeyHash, Point, RingRange};
 use router_protocol::listing::{ListReply, ListRequest};
-use store::{Flushes, Kind, Record, RecordHeader, RecordKey, Scope, Snapshot, Store, StoreError};
+use store::{Flushes, Scope, Snapshot, Store};
 
+use super::committed::{Committed, Source};
 use super::counts::Counter;
 use super::listing::{parse_list, visit_ranges};
-use super::range::{ChunkResult, ChunkSource, Entries, MAX_CHUNK_RECORDS, examine};
+use super::range::{ChunkResult, MAX_CHUNK_RECORDS, examine};
 use crate::executor::{Executor, NotRun};
 
 /// The tables of a smaller store stay in the page cache, and the change of threads would only cost.
@@ -70,12 +70,8 @@ impl ScanJob {
         counter: &Counter,
     ) -> Result<ListReply, NotRun> {
         let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
-        let mut source = Committed {
-            source: Source::Snapshot(snapshot, database),
-            flushes: Arc::clone(snapshot.flushes()?),
-            now_ms,
-            valid_until_ms: Cell::new(u64::MAX),
-        };
+        let flushes = Arc::clone(snapshot.flushes()?);
+        let mut source = Committed::new(Source::Snapshot(snapshot, database), flushes, now_ms);
         let found = visit_ranges(&self.request, self.kind.clone(), self.hash, |chunk| {
             let Some(range) = chunk.range.intersection(&self.slot.unwrap_or(chunk.range)) else {
                 return Ok(ChunkResult::default());
@@ -93,13 +89,7 @@ impl ScanJob {
         let chunk = Chunk { range, limit: run.limit, kind: self.kind.clone() };
         let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
         let writes: Vec<u64> = store.write_counts().within(chunk.range).collect();
-        let valid_until_ms = Cell::new(u64::MAX);
-        let mut source = Committed {
-            source: Source::Store(store),
-            flushes: store.flushes()?.into(),
-            now_ms,
-            valid_until_ms,
-        };
+        let mut source = Committed::new(Source::Store(store), store.flushes()?.into(), now_ms);
         let (result, _) = examine(&mut source, database, range, run, now_ms)?;
         let last = result.next.unwrap_or(Point::MAX).min(chunk.range.last());
         let covered = RingRange::new(chunk.range.start(), last).unwrap_or(chunk.range);
@@ -113,84 +103,6 @@ impl ScanJob {
             valid_ms: source.take_valid_ms(),
             flushes: source.flushes,
         })
-    }
-}
-
-#[derive(Clone, Copy)]
-enum Source<'a> {
-    Store(&'a Store),
-    /// A snapshot, and the database to list.
-    Snapshot(&'a Snapshot, u8),
-}
-
-impl Source<'_> {
-    fn get(self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
-        match self {
-            Self::Store(store) => store.get(key),
-            Self::Snapshot(snapshot, _) => snapshot.get(key),
-        }
-    }
-}
-
-/// The committed records, as a transaction would see them.
-pub(super) struct Committed<'a> {
-    source: Source<'a>,
-    pub(super) flushes: Arc<Flushes>,
-    pub(super) now_ms: u64,
-    /// The earliest time at which a key that has been read will expire.
-    valid_until_ms: Cell<u64>,
-}
-
-impl Committed<'_> {
-    /// The times, in Unix milliseconds, between which none of the keys expires that were read since
-    /// the previous call.
-    pub(super) const fn take_valid_ms(&self) -> Range<u64> {
-        self.now_ms..self.valid_until_ms.replace(u64::MAX)
-    }
-
-    /// Hides a flushed key, and a hash whose last field has expired.
-    fn visible(&self, key: &RecordKey, mut header: RecordHeader) -> RecordHeader {
-        if header == RecordHeader::REMOVED {
-            return header;
-        }
-        if self.flushes.hides(key, header.version) {
-            return RecordHeader::FLUSHED;
-        }
-        let record = (header.kind == Kind::ExpiringHash).then(|| self.source.get(key).ok()?);
-        if matches!(record, Some(None)) {
-            // Another attempt to read it may tell when it expires.
-            self.valid_until_ms.set(self.now_ms);
-        }
-        let last_field_ms = record.flatten().and_then(|it| Some(it.field_expiry(key)?.last_ms));
-        header.is_tombstone |= last_field_ms.is_some_and(|last_ms| last_ms <= self.now_ms);
-        for expiry_ms in [header.expiry_ms, last_field_ms].into_iter().flatten() {
-            if expiry_ms > self.now_ms {
-                self.valid_until_ms.update(|until_ms| until_ms.min(expiry_ms));
-            }
-        }
-        header
-    }
-}
-
-impl ChunkSource for Committed<'_> {
-    fn entries(
-        &mut self,
-        scope: Scope,
-        range: RingRange,
-        after: Option<&RecordKey>,
-    ) -> Result<Entries<'_>, StoreError> {
-        let entries: Entries<'_> = match self.source {
-            Source::Store(store) => store.scan_scope(scope, range, after),
-            Source::Snapshot(snapshot, database) => snapshot.scan_database(database, range, after),
-        };
-        Ok(Box::new(entries.map(|entry| match (entry?, self.source) {
-            // How a damaged record is listed is up to the data thread.
-            ((_, Err(error)), Source::Store(_)) => Err(error),
-            ((key, header), _) => {
-                let header = header.map(|header| self.visible(&key, header));
-                Ok((key, header))
-            }
-        })))
     }
 }
 

@@ -128,7 +128,8 @@ fn random_commands_agree_with_a_vector() {
 #[test]
 fn every_command_sees_an_ordinary_string() {
     let lines = "GET s; MGET s {s}l s; STRLEN s; TYPE s; OBJECT ENCODING s; DUMP s; \
-        GETRANGE s -3 -1; BITCOUNT s; BITCOUNT s -9 -1; BITPOS s 0; BITPOS s 1 -2; BITPOS s 0 20000; \
+        GETRANGE s -3 -1; BITCOUNT s; BITCOUNT s -9 -1; BITPOS s 0; BITPOS s 1 -2; \
+        BITPOS s 0 20000; \
         BITFIELD_RO s GET i64 159980; BITFIELD s SET u8 0 1 SET u8 0 120; SETBIT s 1 1; \
         SETRANGE s 9 ''; APPEND s ''; SETRANGE s 0 x; APPEND s z; GETEX s PX 7; GETEX s PERSIST; \
         PEXPIRE s 9; GETDEL s; GETSET s v; SET s v GET; SET s v KEEPTTL; SET s v IFEQ @; \

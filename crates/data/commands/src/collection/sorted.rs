@@ -24,8 +24,8 @@ impl Collection {
         self.replace_sorted(ctx, entries, |_, _| ())
     }
 
-    /// Like [`Self::insert_sorted`], and passes each key that was present to `on_replaced`, with its
-    /// previous value.
+    /// Like [`Self::insert_sorted`], and passes each key that was present to `on_replaced`, with
+    /// its previous value.
     pub(crate) fn replace_sorted<'e>(
         &mut self,
         ctx: &mut Context<'_>,

@@ -14,7 +14,8 @@ use crate::processes::CpuClock;
 
 const N_ROUNDS: usize = 3;
 const ROUND_TIME: Duration = Duration::from_millis(25);
-/// A server is quiet if it uses less than a twentieth of a core for this long, and has no work left.
+/// A server is quiet if it uses less than a twentieth of a core for this long, and has no work
+/// left.
 const QUIET_TIME: Duration = Duration::from_millis(10);
 /// How long the background work of a round, and of a load, is waited for.
 const ROUND_PATIENCE: Duration = Duration::from_millis(200);

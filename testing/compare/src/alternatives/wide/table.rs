@@ -82,7 +82,7 @@ impl Case<'_> {
         commands(&text).map(|words| Command::new(&words)).collect()
     }
 
-    /// Whether a repetition names exactly one key, does no other work, and a single client sends it.
+    /// Whether a repetition names exactly one key, does no other work, and comes from one client.
     pub(super) fn has_one_key(&self) -> bool {
         let commands = self.timed_commands();
         let keys = commands.iter().flat_map(|command| {
