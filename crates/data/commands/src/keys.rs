@@ -79,8 +79,12 @@ fn copy_record(
     let Some(mut entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
     let keeps_pages = !keep_source && ctx.key.point().slot() == destination.point().slot();
     if entry.kind == Kind::PagedString && !keeps_pages {
-        // As one record, it is exempt from the limit on copying collections.
-        entry = ctx.ordinary_string(entry)?;
+        let max_bytes = collection::MAX_COPIED_BYTES;
+        entry = match collection::flatten(ctx.keyspace, ctx.key, entry.clone(), max_bytes)? {
+            Some(flat) => flat,
+            // As one record, it is exempt from the limit on copying collections.
+            None => ctx.ordinary_string(entry)?,
+        };
     }
     if keep_source {
         collection::copy(ctx.keyspace, ctx.key, entry, destination)?;

@@ -82,6 +82,10 @@ pub trait Keyspace {
     fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError>;
     /// The memory that a command may use for the changed pages of a collection, or for sorting.
     fn max_buffer_bytes(&self) -> usize;
+    /// Whether [`Self::spill`] can succeed. If not, a command's pages must fit into the buffer.
+    fn can_spill(&self) -> bool {
+        false
+    }
     /// Writes numbered pages that no head reaches yet, and frees their memory. They become garbage
     /// unless the command goes on to write such a head. It must not have written anything else.
     fn spill(&mut self, range: PageRange, pages: Vec<(u64, Bytes)>) -> Result<(), CommandError>;

@@ -10,6 +10,8 @@ use crate::{CommandError, Context, Entry, Keyspace, client_database};
 
 /// A shorter string is rewritten whole, which costs about as much as changing a page and its head.
 const MIN_PAGED_BYTES: usize = 16 << 10;
+/// The pages of a string exceed its size by less than that size divided by this.
+const OVERHEAD_DIVISOR: usize = 16;
 
 /// A string that a command has opened.
 #[derive(Debug, Default)]
@@ -87,12 +89,16 @@ impl StoredString {
         min_len: usize,
     ) -> Result<(), CommandError> {
         let len = self.len().max(min_len);
-        let is_small_part = || 2 * patches.iter().map(|(_, it)| it.len()).sum::<usize>() < len;
+        let n_patched_bytes: usize = patches.iter().map(|(_, it)| it.len()).sum();
+        let n_stored_bytes = self.value.len() + n_patched_bytes;
+        let n_page_bytes = n_stored_bytes + n_stored_bytes / OVERHEAD_DIVISOR;
         let paged = match self.paged {
             Some(paged) => paged,
             None if len >= MIN_PAGED_BYTES
                 && ctx.pages_strings
-                && is_small_part()
+                && 2 * n_patched_bytes < len
+                && (ctx.keyspace.can_spill()
+                    || n_page_bytes <= ctx.keyspace.max_buffer_bytes())
                 && client_database(ctx.key).is_some() =>
             {
                 PagedString::new(ctx, &self.value)?

@@ -34,7 +34,11 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn max_buffer_bytes(&self) -> usize {
-        self.data.max_buffer_bytes
+        self.data.max_buffer_bytes.max(self.max_part_bytes().unwrap_or(0))
+    }
+
+    fn can_spill(&self) -> bool {
+        self.max_part_bytes().is_none()
     }
 
     fn spill(&mut self, range: PageRange, pages: Vec<(u64, Bytes)>) -> Result<(), CommandError> {

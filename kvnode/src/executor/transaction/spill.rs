@@ -10,6 +10,7 @@ use bytes::Bytes;
 use commands::collection::nominate;
 use commands::{CommandError, Keyspace as _};
 use ring::PageRange;
+use runner::too_many_writes;
 use store::{BlockingLimit, OWNER_PAGE, RecordKey, StoreError};
 
 use super::{OnCold, Transaction};
@@ -29,6 +30,12 @@ const STALLED: &str = "ERR the shard's disk or its other replicas are too slow f
     nothing was changed; try again";
 
 impl Transaction<'_> {
+    /// The most that a part of a unit may write, if this is one. It cannot spill, because its vote
+    /// must hold all its writes.
+    pub(super) fn max_part_bytes(&self) -> Option<usize> {
+        self.staged.as_ref().filter(|staged| staged.is_part).map(|staged| staged.max_bytes)
+    }
+
     /// Implements [`commands::Keyspace::spill`].
     pub(super) fn spill_pages(
         &mut self,
@@ -38,8 +45,8 @@ impl Transaction<'_> {
         if self.on_cold == OnCold::Fail || !self.cold_reads.is_empty() {
             return Err(StoreError::WouldBlock.into());
         }
-        if self.staged.as_ref().is_some_and(|staged| staged.is_part) {
-            return Err(CommandError::Interrupted);
+        if let Some(max_bytes) = self.max_part_bytes() {
+            return Err(too_many_writes(max_bytes));
         }
         if self.data.writer.store().is_disk_exhausted() {
             return Err(CommandError::limit(NO_SPACE));

@@ -90,6 +90,10 @@ impl Keyspace for Observer<'_> {
         self.inner.page(key)
     }
 
+    fn can_spill(&self) -> bool {
+        self.inner.can_spill()
+    }
+
     fn max_buffer_bytes(&self) -> usize {
         self.inner.max_buffer_bytes()
     }

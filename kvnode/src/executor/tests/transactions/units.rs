@@ -255,6 +255,16 @@ fn a_part_keeps_to_its_deadline() {
 }
 
 #[test]
+fn a_part_pages_a_string_that_exceeds_the_buffer_for_pages() {
+    let mut shard = voter();
+    shard.executor.data.max_buffer_bytes = 8 << 10;
+    shard.call(&format!("SET long {}", "x".repeat(100_000)));
+    assert_eq!(shard.vote(1, &["APPEND long y"]), ":100001");
+    shard.send(1, &COMMIT);
+    assert_eq!(shard.call("GETRANGE long -2 -1"), "xy");
+}
+
+#[test]
 fn a_part_that_needs_more_than_a_vote_can_hold_has_no_effect() {
     let mut shard = voter();
     shard.call("SETRANGE long 2000 x");

@@ -21,6 +21,13 @@ fn a_request_that_reads_too_much_is_refused_before_it_fetches() {
 }
 
 #[test]
+fn a_string_whose_pages_would_exceed_the_limit_stays_one_record() {
+    let mut data = tight();
+    data.call(&format!("SET long {}", "x".repeat(24_900)));
+    assert_eq!((data.call("APPEND long y").as_str(), data.writes.len()), (":24901", 1));
+}
+
+#[test]
 fn the_rounds_of_a_script_do_not_shrink_near_the_limit() {
     for (n_keys, fits) in [(900, true), (1_010, false)] {
         let mut data = tight();
