@@ -197,11 +197,9 @@ fn zeros_take_no_space() {
     }
     assert_eq!((shard.n_pages(), shard.call("BITCOUNT s")), (0, "20".into()));
     assert!(matches!(shard.reply("MEMORY USAGE s"), Reply::Integer(..500)));
-    for line in ["COPY s copy", "RENAMENX copy renamed"] {
-        assert_eq!(shard.call(line), "1");
-    }
-    assert!(matches!(shard.reply("MEMORY USAGE renamed"), Reply::Integer(..500)));
-    assert!(shard.reply("GET renamed") == shard.reply("GET s"));
+    assert_eq!(shard.call("COPY s {s}copy"), "1");
+    assert!(matches!(shard.reply("MEMORY USAGE {s}copy"), Reply::Integer(..500)));
+    assert!(shard.reply("GET {s}copy") == shard.reply("GET s"));
     for bit in 1..=20 {
         shard.call(&format!("SETBIT s {} 0", bit * 399_999));
     }

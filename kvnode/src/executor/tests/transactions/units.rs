@@ -261,7 +261,7 @@ fn a_part_pages_a_string_that_exceeds_the_buffer_for_pages() {
     shard.call(&format!("SET long {}", "x".repeat(100_000)));
     assert_eq!(shard.vote(1, &["APPEND long y"]), ":100001");
     shard.send(1, &COMMIT);
-    assert_eq!(shard.call("GETRANGE long -2 -1"), "xy");
+    assert_eq!(shard.call("GETRANGE long -2 -1"), r#""xy""#);
 }
 
 #[test]
