@@ -14,13 +14,8 @@ use crate::node::{Entry, FIRST_ENTRY, Link, Node, put_entry, put_link};
 use crate::search::Step;
 use crate::{Builder, Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
-/// A node that shrinks below this fraction of a page is merged with a sibling, if both fit
-/// into one.
-const UNDERFULL_DIVISOR: usize = 4;
-/// The size above which [`Tree::insert_volatile`] has leaves split.
-const SMALL_LEAF_BYTES: usize = PAGE_BYTES / 2;
-/// A lower tree keeps full leaves, because it is often read whole.
-const MIN_LEVEL_FOR_SMALL_LEAVES: u8 = 2;
+/// A node that shrinks below this size is merged with a sibling, if both fit into one page.
+const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
 
 impl Tree {
     /// Sets the value of a key, and returns the previous one.
@@ -30,32 +25,9 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> Result<Option<Bytes>, P::Error> {
-        self.set(pages, key, value, false)
-    }
-
-    /// Like [`Self::insert`], for a value that is likely to keep changing. If it replaces one in a
-    /// large tree, this and the later updates of this `Tree` split the leaves that they change at
-    /// half the usual size. Further changes to those leaves then rewrite half as many bytes.
-    pub fn insert_volatile<P: PageSource>(
-        &mut self,
-        pages: &mut P,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Option<Bytes>, P::Error> {
-        self.set(pages, key, value, self.root.level() >= MIN_LEVEL_FOR_SMALL_LEAVES)
-    }
-
-    fn set<P: PageSource>(
-        &mut self,
-        pages: &mut P,
-        key: &[u8],
-        value: &[u8],
-        is_volatile: bool,
-    ) -> Result<Option<Bytes>, P::Error> {
         let mut path = Vec::new();
         let previous = self.seek_key(pages, key, |step| path.push(step))?;
         if previous.as_deref() != Some(value) {
-            self.has_small_leaves |= is_volatile && previous.is_some();
             self.splice(pages, path, encoded(key, value), previous.is_none().into())?;
         }
         Ok(previous)
@@ -193,7 +165,7 @@ impl Tree {
             && let Some(level) = self.root.level().checked_add(1)
         {
             let root = self.root.clone();
-            let pieces = root.split(PAGE_BYTES)?;
+            let pieces = root.split()?;
             if pieces.len() < 2 {
                 break;
             }
@@ -244,8 +216,8 @@ impl Tree {
         let (entry, mut links) = (parent.entry()?, Vec::new());
         let Link { page, count } = entry.link()?;
         let count = count.checked_add_signed(delta).ok_or(Corrupt)?;
-        let min_bytes = self.page_bytes(after) / UNDERFULL_DIVISOR;
-        let is_underfull = after.end() < before.end().min(min_bytes) || after.has_one_child()?;
+        let is_underfull =
+            after.end() < before.end().min(MIN_PAGE_BYTES) || after.has_one_child()?;
         if after.is_empty() {
             self.changes.free(page);
         } else if is_underfull && let Some(span) = self.merge(pages, parent, after, &mut links)? {
@@ -254,11 +226,6 @@ impl Tree {
             self.store_child(&entry, before, after, Link { page, count }, &mut links)?;
         }
         Ok(links)
-    }
-
-    /// The size above which this node is split.
-    fn page_bytes(&self, node: &Node) -> usize {
-        if self.has_small_leaves && node.level() == 0 { SMALL_LEAF_BYTES } else { PAGE_BYTES }
     }
 
     /// Stores `after` in place of the child of `entry`, and appends the links to it or its pieces.
@@ -271,7 +238,7 @@ impl Tree {
         link: Link,
         links: &mut Vec<u8>,
     ) -> Result<(), Corrupt> {
-        if after.end() > self.page_bytes(after) {
+        if after.end() > PAGE_BYTES {
             return self.store_pieces(entry, Some(before), after, links);
         }
         put_link(links, entry.key, Link { page: self.changes.replace(link.page, after)?, ..link });
@@ -288,7 +255,7 @@ impl Tree {
         links: &mut Vec<u8>,
     ) -> Result<(), Corrupt> {
         let page = entry.link()?.page;
-        let pieces = node.split(self.page_bytes(node))?;
+        let pieces = node.split()?;
         // A push next to a long element must not rewrite it.
         let unchanged = pieces.iter().position(|piece| Some(&piece.node) == stored);
         for (index, piece) in pieces.iter().enumerate() {
@@ -326,8 +293,7 @@ impl Tree {
             } else {
                 ((&entry, node), (&other, &sibling))
             };
-            let fits =
-                left_node.end() + right.key.len() + right_node.end() <= self.page_bytes(node);
+            let fits = left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES;
             if fits || node.has_one_child()? {
                 self.store_pieces(left, None, &left_node.joined(right.key, right_node)?, links)?;
                 self.changes.free(right.link()?.page);

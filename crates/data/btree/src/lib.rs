@@ -65,8 +65,6 @@ pub struct Tree {
     root: Node,
     len: u64,
     changes: Changes,
-    /// See [`Tree::insert_volatile`]. It is not stored.
-    has_small_leaves: bool,
 }
 
 /// Builds a tree from entries that are already in order, which is faster than inserting them.
@@ -107,7 +105,7 @@ impl Tree {
         let mut rest = &bytes[..];
         let (len, last_page) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
         let root = Node::new(bytes.slice_ref(rest))?;
-        Ok(Self { root, len, changes: Changes::after(last_page), has_small_leaves: false })
+        Ok(Self { root, len, changes: Changes::after(last_page) })
     }
 
     /// Returns the highest page number in the output of [`Self::encode`]. The tree reaches no page

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::{Corrupt, PageNo};
+use crate::{Corrupt, PAGE_BYTES, PageNo};
 
 /// The offset of a node's first entry.
 pub(crate) const FIRST_ENTRY: usize = 1;
@@ -122,10 +122,10 @@ impl Node {
         Ok(Self::from_vec(bytes))
     }
 
-    /// Divides the node evenly into as few pieces as fit into `page_bytes`. An interior piece gets
-    /// at least two children, so that the tree stays shallow however long its separators are.
-    pub(crate) fn split(&self, page_bytes: usize) -> Result<Vec<Piece<'_>>, Corrupt> {
-        let target_bytes = self.end() / self.end().div_ceil(page_bytes);
+    /// Divides the node evenly into as few pieces as fit into pages. An interior piece gets at
+    /// least two children, so that the tree stays shallow however long its separators are.
+    pub(crate) fn split(&self) -> Result<Vec<Piece<'_>>, Corrupt> {
+        let target_bytes = self.end() / self.end().div_ceil(PAGE_BYTES);
         let piece =
             |separator, span, count| self.part(span).map(|node| Piece { separator, node, count });
         let mut pieces = Vec::new();

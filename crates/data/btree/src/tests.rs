@@ -178,8 +178,7 @@ proptest! {
                 let found = Found { rank: rank as u64, value: previous.clone() };
                 prop_assert_eq!(tree.find(pages, &key), Ok(found));
                 if kind < 4 {
-                    let insert = if kind < 2 { Tree::insert } else { Tree::insert_volatile };
-                    prop_assert_eq!(insert(tree, pages, &key, &value), Ok(previous));
+                    prop_assert_eq!(tree.insert(pages, &key, &value), Ok(previous));
                     model.insert(rank, (key, value));
                 } else {
                     prop_assert_eq!(tree.remove(pages, &key), Ok(previous));
@@ -384,20 +383,4 @@ fn a_missing_page_costs_only_the_sorted_entries_that_belong_there() {
     let n_read = stored.read(0..u64::MAX, Direction::Forward).unwrap().len() as u64;
     assert!((1..60).contains(&n_failures));
     assert_eq!([n_read, stored.tree.len()], [8_000 - n_failures; 2]);
-}
-
-#[test]
-fn overwriting_volatile_values_halves_the_leaves_of_large_trees() {
-    type Insert = fn(&mut Tree, &mut Pages, &[u8], &[u8]) -> Result<Option<Bytes>, Corrupt>;
-    let leaf_bytes = |len: u32, insert: Insert| {
-        let mut stored = Stored::of((0..len).map(|n| (n.to_be_bytes().into(), vec![0; 15])));
-        insert(&mut stored.tree, &mut stored.pages, &[0, 0, 1, 0], &[1; 15]).unwrap();
-        stored.save();
-        insert(&mut stored.tree, &mut stored.pages, &[0, 0, 1, 0], &[2; 15]).unwrap();
-        stored.tree.into_changes().filter_map(|(_, page)| page).map(|it| it.len()).sum::<usize>()
-    };
-    for len in [10_000, 100_000] {
-        assert!(leaf_bytes(len, Tree::insert_volatile) <= PAGE_BYTES / 2);
-    }
-    assert_eq!(leaf_bytes(1_000, Tree::insert_volatile), leaf_bytes(1_000, Tree::insert));
 }

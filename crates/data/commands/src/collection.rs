@@ -265,17 +265,6 @@ impl Collection {
         self.update(ctx, |tree, pages| or_absent(tree.insert(pages, key, value)))
     }
 
-    /// Like [`Self::insert`]. See [`Tree::insert_volatile`].
-    pub(crate) fn insert_volatile(
-        &mut self,
-        ctx: &mut Context<'_>,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Option<Bytes>, CommandError> {
-        ctx.work.look_up(1)?;
-        self.update(ctx, |tree, pages| or_absent(tree.insert_volatile(pages, key, value)))
-    }
-
     /// Removes a key, and returns its value.
     pub fn remove(
         &mut self,

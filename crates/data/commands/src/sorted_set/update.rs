@@ -142,7 +142,7 @@ fn set_score(
     score: f64,
 ) -> Result<Outcome, CommandError> {
     let encoded = encode_score(score);
-    let outcome = match set.insert_volatile(ctx, &name_key(name), &encoded)? {
+    let outcome = match set.insert(ctx, &name_key(name), &encoded)? {
         None => Outcome::Added,
         Some(old) if *old == encoded => return Ok(Outcome::Unchanged),
         Some(old) => {
