@@ -39,7 +39,7 @@ pub(crate) struct OperatorArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv operator --image ghcr.io/ringkv/ringkv:0.5.0
+  ringkv operator --image ghcr.io/ringkv/ringkv:0.6.0
   ringkv operator --image ringkv:dev --namespace team-a --namespace team-b --http 0.0.0.0:8080
 
 Outside a pod, the operator uses KUBECONFIG and needs network access to the pods it manages.";
