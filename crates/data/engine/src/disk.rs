@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use invariant::invariant;
 use parking_lot::{Condvar, Mutex, RwLock};
 use shell::clock::{Clock as _, SystemClock};
 use shell::durable_file::sync_dir;
@@ -394,6 +395,10 @@ impl Shared {
         writer: Writer,
     ) -> Result<Arc<Memtable>, StoreError> {
         let active = Arc::clone(&self.memtables.read().active);
+        invariant!(
+            active.wal_number == wal.end().0,
+            "a commit goes to the memtable of its WAL file"
+        );
         self.background.lock().check()?;
         if !self.is_full(&active) {
             return Ok(active);
@@ -421,6 +426,10 @@ impl Shared {
         memtables.active.seal(wal.applied);
         let full = std::mem::replace(&mut memtables.active, Arc::clone(&next));
         memtables.immutable.push_front(full);
+        invariant!(
+            memtables.newest_first().is_sorted_by(|new, old| new.wal_number > old.wal_number),
+            "memtables are read and flushed in the order of their WAL files"
+        );
         memtables.active_since = Instant::now();
         drop(memtables);
         self.notify(|_| ());

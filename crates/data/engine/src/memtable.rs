@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use invariant::invariant;
 use parking_lot::{Mutex, RwLock};
 
 use super::merge::Entry;
@@ -228,6 +229,10 @@ impl Memtable {
                     None => added_bytes += key.len() + ENTRY_BYTES,
                 }
             }
+            invariant!(
+                freed_bytes as u64 <= self.n_bytes() + added_bytes as u64,
+                "a memtable frees only the bytes that it has counted"
+            );
             // Commits are serialized, so no other thread updates the size.
             let n_bytes = (self.n_bytes() + added_bytes as u64).saturating_sub(freed_bytes as u64);
             self.n_bytes.store(n_bytes, Ordering::Relaxed);

@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use invariant::invariant;
 use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 
@@ -273,6 +274,7 @@ impl Wal {
             self.synced_bytes = self.synced_bytes.max(newest.end);
         }
         self.synced = self.synced.max(point.last);
+        invariant!(self.synced_bytes <= self.end, "no frame counts as synced before it is written");
     }
 
     /// Makes everything appended so far durable.
@@ -280,6 +282,10 @@ impl Wal {
         let point = self.sync_point();
         point.sync()?;
         self.synced(&point);
+        invariant!(
+            self.older.is_empty() && self.synced_bytes == self.end && self.synced >= self.last,
+            "a sync covers every earlier commit, in all WAL files"
+        );
         Ok(())
     }
 }

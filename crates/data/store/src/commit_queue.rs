@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::Change;
+use invariant::invariant;
 use planted::Bug;
 use tokio::time::Instant;
 
@@ -101,6 +102,8 @@ impl Queue {
             }
         }
         let last = taken.last()?.no;
+        invariant!(!self.is_committing, "one commit of batches runs at a time");
+        invariant!(taken.is_sorted_by(|one, next| one.no + 1 == next.no), "a commit has no gaps");
         self.is_committing = true;
         let n_syncs_covered = self.batches.is_empty().then_some(self.n_syncs_requested);
         Some((Commit { last, n_writers: n_writes(&taken), n_syncs_covered, started }, taken))

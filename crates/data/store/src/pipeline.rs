@@ -18,6 +18,7 @@ use engine::{
     Change, ColumnFamily, Durability, Engine, Lease, OnFailure, Pacer, ReadFailures, StoreConfig,
     StoreError, TableStatistics,
 };
+use invariant::invariant;
 use parking_lot::{Mutex, MutexGuard};
 use planted::Bug;
 use shell::blocking::{self, Condvar};
@@ -431,6 +432,10 @@ impl Pipeline {
 
     /// Releases the batches of a completed commit, and marks them durable if it was synced.
     fn complete_commit(&self, commit: Commit, batches: Vec<SealedBatch>) {
+        invariant!(
+            batches.first().is_some_and(|first| first.no == self.released() + 1),
+            "each batch is released once, and in order"
+        );
         batches.into_iter().for_each(|batch| self.write_counts.record_ops(&batch.ops));
         let mut queue = self.queue.lock();
         if self.syncs_each_commit() {
@@ -438,6 +443,10 @@ impl Pipeline {
             queue.sync_at = None;
             self.complete_sync(&mut queue, commit.last, commit.n_syncs_covered);
         }
+        invariant!(
+            !self.syncs_each_commit() || self.durable() >= commit.last,
+            "with `Always`, a batch is durable before it is released"
+        );
         self.released_no.store(commit.last, Ordering::Release);
         publish_if_higher(&self.released, commit.last);
         queue.is_committing = false;
@@ -452,6 +461,7 @@ impl Pipeline {
     fn complete_sync(&self, queue: &mut Queue, no: BatchNo, n_syncs_covered: Option<u64>) {
         publish_if_higher(&self.durable, no);
         queue.n_syncs_done = queue.n_syncs_done.max(n_syncs_covered.unwrap_or(0));
+        invariant!(queue.n_syncs_done <= queue.n_syncs_requested, "a sync covers no later request");
         self.done.notify_all();
     }
 

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
+use invariant::invariant;
 
 /// The memory that is charged for each used slot, besides its value. It also limits their number.
 pub(crate) const SLOT_BYTES: usize = 256;
@@ -58,7 +59,10 @@ impl Slots {
         self.n_bytes += SLOT_BYTES + value.len();
         let used = Slot::Used { value, n_sessions };
         match self.free.pop().and_then(|Reverse(number)| self.slots.get_mut(number - 1)) {
-            Some(slot) => *slot = used,
+            Some(slot) => {
+                invariant!(!matches!(slot, Slot::Used { .. }), "no needed receipt is overwritten");
+                *slot = used;
+            }
             None => self.slots.push(used),
         }
     }
@@ -90,12 +94,27 @@ impl Slots {
         self.slots.iter().any(|slot| matches!(slot, Slot::Stale))
     }
 
+    fn used_bytes(&self) -> impl Iterator<Item = usize> {
+        self.slots.iter().filter_map(|slot| match slot {
+            Slot::Used { value, .. } => Some(SLOT_BYTES + value.len()),
+            Slot::Stale | Slot::Empty => None,
+        })
+    }
+
     /// Deletes the free slots at the end, and empties the others.
     pub fn sweep(&mut self, changes: &mut Vec<SlotChange>) {
         while self.slots.pop_if(|slot| !matches!(slot, Slot::Used { .. })).is_some() {
             changes.push((self.slots.len() + 1, None));
         }
         self.free.retain(|Reverse(number)| *number <= self.slots.len());
+        invariant!(
+            self.used_bytes().sum::<usize>() == self.n_bytes,
+            "each used slot is charged once"
+        );
+        invariant!(
+            self.used_bytes().count() + self.free.len() == self.slots.len(),
+            "each slot is either used or free"
+        );
         for (number, slot) in (1..).zip(&mut self.slots) {
             if let Slot::Stale = slot {
                 *slot = Slot::Empty;

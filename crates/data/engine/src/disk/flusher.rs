@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use invariant::invariant;
 use shell::durable_file::sync_dir;
 use tokio::time::Instant;
 
@@ -27,6 +28,10 @@ impl Shared {
             // Free the memtable on this thread and outside the lock, where it delays no request.
             let mut memtables = self.memtables.write();
             let written = memtables.immutable.pop_back();
+            invariant!(
+                written.as_ref().is_some_and(|written| Arc::ptr_eq(written, &oldest)),
+                "only a memtable that has been flushed is dropped"
+            );
             self.write_buffer.retire(&oldest);
             drop(memtables);
             self.notify(|work| {
@@ -84,6 +89,10 @@ impl Shared {
         let end = self.first_retained_wal.load(Ordering::SeqCst).min(end);
         let mut numbers = list_wal_numbers(&self.dir)?;
         numbers.retain(|number| *number < end);
+        invariant!(
+            end <= self.memtables.read().active.wal_number,
+            "the WAL file that receives commits is never removed"
+        );
         let mut removed = Vec::new();
         for &number in &numbers {
             let path = wal_path(&self.dir, number);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
+use invariant::invariant;
 use parking_lot::Mutex;
 use shell::durable_file::if_exists;
 use tokio::time::Instant;
@@ -144,6 +145,10 @@ impl Retention {
             files.iter().filter(|file| archived_index.is_some_and(|index| file.max_index >= index));
         let unarchived_bytes = unarchived.map(|file| file.n_bytes).sum();
         let mut usage = self.usage.lock();
+        invariant!(
+            usage.n_bytes == files.iter().map(|file| file.n_bytes).sum::<u64>(),
+            "each retained file is counted once"
+        );
         *usage = RetainedLog { unarchived_bytes, limit_bytes, ..*usage };
         has_deleted
     }

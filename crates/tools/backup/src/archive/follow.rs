@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bulk::Cluster;
 use futures_util::future::select_all;
+use invariant::invariant;
 use ring::DatabaseSet;
 use shard_api::{CutRequest, SnapshotId, SnapshotRequest};
 use shell::rng::{OsRng, Rng as _};
@@ -241,6 +242,7 @@ impl<'a> Archiver<'a> {
 
     async fn publish_all(&self, mut cuts: mpsc::Receiver<Cut>) -> Result<!, Error> {
         while let Some(cut) = cuts.recv().await {
+            invariant!(self.closed_cut.get() < cut.number, "each cut is closed once, and in order");
             let writer = self.retry(async || self.writer_for(&cut).await).await?;
             let former = self.writer.replace(Some(Rc::clone(&writer)));
             let mut earlier = Vec::new();

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use invariant::invariant;
 use planted::Bug;
 use ring::{Feature, Point};
 use runner::Body;
@@ -107,6 +108,10 @@ struct Forward {
 
 impl Forward {
     async fn run(mut self, holder: HolderId) {
+        invariant!(
+            self.entries.iter().all(|entry| entry.job.may_be_forwarded),
+            "a request that has come back is not forwarded again"
+        );
         let service = &self.service;
         let mut completions = match self.results().await {
             Some(results) => {
@@ -189,6 +194,10 @@ impl Forward {
         };
         calls.borrow_mut().open.remove(&(self.nominee, number));
         calls.borrow_mut().numbers.remove(&number);
+        invariant!(
+            calls.borrow().open.len() == calls.borrow().numbers.len(),
+            "each open call has a number of its own"
+        );
         if status.is_none() {
             directory.borrow_mut().set_stamp(self.nominee, None, since_boot());
         }
@@ -203,6 +212,7 @@ impl Forward {
             && !thread.router.mail.is_local(self.nominee)
             && self.entries.iter().any(|entry| entry.job.writes());
         let calls = &mut *self.service.calls.borrow_mut();
+        invariant!(calls.numbers.contains(&number), "the floor keeps the receipts of an open run");
         is_needed.then(|| Receipts {
             session: *calls.session.get_or_insert_with(|| self.service.random()),
             floor: calls.numbers.first().copied().unwrap_or(number),
@@ -299,6 +309,7 @@ impl Forward {
     /// Returns false if the call has certainly not been sent.
     fn send(&self, number: u64, stamp: Duration, via: Point, action: Action) -> bool {
         let calls = self.service.calls.borrow();
+        invariant!(calls.open.contains_key(&(self.nominee, number)), "an ended call is never sent");
         let oldest = calls.open.range((self.nominee, 0)..=(self.nominee, number)).next();
         let floor = oldest.map_or(number, |((_, number), _)| *number);
         let call = Call { number, floor, stamp, via, action };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::rc::Rc;
 
+use invariant::invariant;
 use planted::Bug;
 use ring::{DatabaseSet, RingRange};
 use shard_api::{BasePageQuery, LogPageQuery, SnapshotId};
@@ -199,6 +200,7 @@ impl Chain {
 
     pub(super) fn on_log_page(&mut self, shard: &str, cut: &Cut, page: &Shipped) {
         let Some(track) = self.tracks.get_mut(shard) else { return };
+        invariant!(track.marker != cut.marker, "the log before a cut is stored once");
         self.flushed = self.flushed | page.findings.flushed;
         if let Some(draft) = &mut track.draft {
             draft.unseen.retain(|marker| !page.findings.markers.contains(marker));
@@ -281,8 +283,13 @@ impl Chain {
     /// before the next one.
     pub(super) fn close(&mut self, cut: &Cut) -> Option<RestorePoint> {
         let unix_ms = cut.id.unix_ms();
+        invariant!(self.cut_ms < unix_ms, "the times of points rise");
         self.cut_ms = unix_ms;
         self.tracks.retain(|shard, _| cut.shards.contains_key(shard));
+        invariant!(
+            self.tracks.values().all(|track| track.marker == cut.marker),
+            "every log has reached a cut before that is closed"
+        );
         for shard in cut.shards.keys() {
             let track = self.tracks.entry(shard.clone());
             track.or_insert_with(|| Track::at(cut.marker, unix_ms)).review_base(cut);
@@ -310,6 +317,11 @@ impl Chain {
                 || self.previous.is_some() && has_changes && distance_ms > MAX_DISTANCE_MS,
         };
         self.previous = Some((name, cut.source.clone()));
+        invariant!(
+            self.tracks.keys().eq(cut.shards.keys())
+                && self.tracks.values().all(|track| track.base.is_some()),
+            "a point has a base for each shard of its cut, and no other"
+        );
         let shards = self.tracks.values_mut().zip(&cut.shards);
         Some(RestorePoint {
             format: FORMAT,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bulk::{Cluster, LogPage};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use invariant::invariant;
 use shard_api::ARCHIVE_PAGE_BYTES;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -191,6 +192,10 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) async fn put_manifest(&self, point: &RestorePoint) -> Result<(), Error> {
+        invariant!(
+            point.name.previous == self.stored.get().map(|stored| stored.id),
+            "a manifest is stored only after the one that it continues"
+        );
         let file = seal(point, self.cipher.as_deref())?;
         self.storage.put(&self.path.point(&point.name), file.into()).await?;
         self.stored.set(Some(point.name));
