@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use commands::Session;
+use commands::ShardSession;
 use engine::MemoryEngine;
 use handoff::{ClusterId, Incarnation, Shard};
 use net::link::LENGTH_BYTES;
@@ -39,7 +39,7 @@ const UNIX_MS: u64 = 1_700_000_000_000;
 /// A shard that owns the whole ring, split into many ranges, with one router session.
 pub struct BenchShard {
     executor: Executor,
-    session: Session,
+    session: ShardSession,
     output: BytesMut,
 }
 
@@ -76,7 +76,7 @@ impl BenchShard {
         let (applied, _reply) = oneshot::channel();
         executor.control(ControlRequest::Publish { range_table: range_table(), applied });
         let client = resp::redis::Session::new(1, "router:1".into(), "node:1".into(), 0);
-        let mut session = Session::new(client);
+        let mut session = ShardSession::new(client);
         session.is_router = true;
         let mut shard = Self { executor, session, output: BytesMut::new() };
         shard.acknowledge();

@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use commands::Session;
+use commands::ShardSession;
 use net::{Acceptor, ClientRejector, StdListener, Stream, StreamListener};
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::clock::{Clock as _, SystemClock};
@@ -231,11 +231,12 @@ fn open_session(
     address: SocketAddr,
     id: u64,
     now_ms: u64,
-) -> Session {
+) -> ShardSession {
     let local = stream.local_addr().map(|local| local.to_string()).unwrap_or_default();
     let session = resp::redis::Session::new(id, address.to_string(), local, now_ms);
     let requires_password = thread.executor.borrow().requires_password();
-    Session::new(if requires_password { session.locked() } else { session }).without_documents()
+    ShardSession::new(if requires_password { session.locked() } else { session })
+        .without_documents()
 }
 
 async fn serve_connection(thread: &DataThread, connection: Connection, client: SocketAddr) {

@@ -14,7 +14,7 @@ use crate::condition::{ConditionState, summarize};
 use crate::observed::{ObservedJobs, ObservedState};
 use crate::replicas::scheduling::selects;
 use crate::validate::REPLICATED;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// For how many seconds missing pods count as waking, instead of as a fault.
 const MAX_WAKING: i64 = 300;
@@ -60,12 +60,12 @@ pub(crate) fn is_stopped(status: &KvClusterStatus) -> bool {
 
 /// The status once the pods have been told to stop. `n_running` counts routers too.
 pub(crate) fn stopped_status(
-    view: View<'_>,
+    view: ClusterView<'_>,
     n_running: usize,
     before: &KvClusterStatus,
     now: &Time,
 ) -> KvClusterStatus {
-    let View { cluster, observed, .. } = view;
+    let ClusterView { cluster, observed, .. } = view;
     let mut status = KvClusterStatus {
         observed_generation: cluster.generation,
         cluster_id: Some(cluster.id.to_string()),
@@ -104,7 +104,10 @@ pub(crate) fn stopped_status(
 }
 
 /// Builds `Degraded`. Without pods, nothing keeps a node in use, or rebuilds a replica.
-fn volume_condition(View { observed, document, .. }: View<'_>, n_running: usize) -> ConditionState {
+fn volume_condition(
+    ClusterView { observed, document, .. }: ClusterView<'_>,
+    n_running: usize,
+) -> ConditionState {
     let has_vanished = |pod: &&str| {
         let is_node_gone = observed.volumes.get(*pod).is_some_and(|volume| {
             let mut nodes = observed.nodes.iter();
@@ -217,7 +220,7 @@ mod tests {
         let mut case = replicated_cluster(3);
         stop(&mut case);
         case.observed.volumes.insert("demo-1".to_owned(), volume_on(HOSTNAME, "m1"));
-        let volume_condition = |view: View<'_>| volume_condition(view, 0);
+        let volume_condition = |view: ClusterView<'_>| volume_condition(view, 0);
         assert_eq!(case.view(volume_condition).message, UNPROTECTED_NODES);
         case.observed.placeholders = case.observed.nodes_with_volumes().len().try_into().ok();
         assert_eq!(case.view(volume_condition).message, IDLE_NODES);

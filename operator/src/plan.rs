@@ -19,7 +19,7 @@ use rebalance::{ClusterState, ShardRole};
 use crate::observed::{ObservedPod, ObservedPvc, ObservedStatefulSet, ReplacementCause};
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The value of the retirement annotation if the shard never joined the ring.
 const UNUSED: &str = "unused";
@@ -130,7 +130,7 @@ impl fmt::Display for Step<'_> {
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// Plans the next steps towards the desired state.
     pub(crate) fn plan(&self) -> Plan<'a> {
         let (n_pods, mark) = self.plan_pod_count();

@@ -25,7 +25,7 @@ pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
 use crate::plan::{Plan, Step};
 use crate::upgrade::version_status;
-use crate::view::View;
+use crate::view::ClusterView;
 
 const NO_ROUTER: &str = "no router is ready, so clients cannot connect; check the router pods";
 
@@ -55,7 +55,7 @@ impl Pending {
 
 /// Describes a cluster after a reconcile. It reads the plan's result, and no plan can call it.
 pub(crate) struct Reporter<'a> {
-    view: View<'a>,
+    view: ClusterView<'a>,
     pending: Pending,
     /// The stored status.
     before: &'a KvClusterStatus,
@@ -65,7 +65,7 @@ pub(crate) struct Reporter<'a> {
 
 impl<'a> Reporter<'a> {
     pub(crate) fn new(
-        view: View<'a>,
+        view: ClusterView<'a>,
         pending: Pending,
         before: &'a KvClusterStatus,
         now: &'a Time,

@@ -22,7 +22,7 @@ use crate::observed::{
 use crate::status::{Pending, Reporter};
 use crate::validate::ValidCluster;
 use crate::validate::tests::{cluster, valid};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// Returns a client whose fake API server maps a method, path and body to a status and a body.
 pub(crate) fn client(
@@ -205,7 +205,7 @@ pub(crate) fn volume_on(key: &str, value: &str) -> ObservedVolume {
 
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
-impl View<'_> {
+impl ClusterView<'_> {
     pub(crate) fn status(
         self,
         pending: Pending,
@@ -301,12 +301,12 @@ impl Case {
             case.view(|view| view.status(Pending::of(&view.plan(), false), status, &at(second)));
     }
 
-    pub(crate) fn view<T>(&self, inspect: impl FnOnce(View<'_>) -> T) -> T {
+    pub(crate) fn view<T>(&self, inspect: impl FnOnce(ClusterView<'_>) -> T) -> T {
         let mut ring = self.ring.clone();
         if ring.desired_members.is_empty() {
             ring.desired_members = (0..self.cluster.spec.replicas).map(pod_name).collect();
         }
         let (cluster, observed, document) = (&self.cluster, &self.observed, self.document.as_ref());
-        inspect(View { cluster, observed, document, ring: &ring })
+        inspect(ClusterView { cluster, observed, document, ring: &ring })
     }
 }

@@ -8,7 +8,7 @@ use crate::validate::ValidCluster;
 
 /// The input to all decisions. The status is built by [`Reporter`](crate::status::Reporter).
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct ClusterView<'a> {
     pub(crate) cluster: &'a ValidCluster,
     pub(crate) observed: &'a ObservedState,
     /// The committed ring document; `None` until the first one exists.
@@ -17,7 +17,7 @@ pub(crate) struct View<'a> {
     pub(crate) ring: &'a Status,
 }
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// The same view, with observed state that a later step has extended.
     pub(crate) fn with(self, observed: &'a ObservedState) -> Self {
         Self { observed, ..self }

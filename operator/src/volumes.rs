@@ -6,9 +6,9 @@ mod growth;
 pub(crate) use self::growth::GrowthTimer;
 use crate::pvc_metadata::PvcMetadata;
 use crate::quantity::bytes;
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// Whether the StatefulSet must be recreated, because its immutable PVC template would give a
     /// new pod a volume of an earlier class, or with the wrong size or metadata.
     pub(crate) fn is_pvc_template_outdated(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
-use receipts::{Acknowledgement, Session, SessionId};
+use receipts::{Acknowledgement, RouterSession, SessionId};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
 use router_protocol::{Hello, Welcome};
@@ -77,7 +77,8 @@ impl<'a> Dialer<'a> {
 
     /// Connects, and opens a session if one is wanted.
     async fn open(&self, shard: &ShardInfo, cluster: &str) -> io::Result<ShardConnection> {
-        let new_session = || self.opens_sessions.then(|| Session::new(SessionId(OsRng.next_u64())));
+        let new_session =
+            || self.opens_sessions.then(|| RouterSession::new(SessionId(OsRng.next_u64())));
         let mut connection = self.dial(shard, cluster).await?;
         connection.session = new_session();
         let next = connection.n_calls;
@@ -133,7 +134,7 @@ pub(crate) struct ShardConnection {
     pub(crate) input: BytesMut,
     pub(crate) welcome: Welcome,
     /// The session under which its writes get receipts.
-    pub(crate) session: Option<Session>,
+    pub(crate) session: Option<RouterSession>,
     /// How many commands [`Self::call`] has sent.
     pub(crate) n_calls: u64,
 }

@@ -54,7 +54,7 @@ const PROGRAMS: [&str; 2] = ["redis-cli", "valkey-cli"];
 const PASSWORD_VARIABLES: [&str; 2] = ["REDISCLI_AUTH", "VALKEYCLI_AUTH"];
 
 /// Everything that is needed to start the client.
-pub(super) struct Session<'a> {
+pub(super) struct ClientLaunch<'a> {
     program: PathBuf,
     arguments: &'a [OsString],
     cluster: Cluster,
@@ -66,7 +66,7 @@ pub(super) struct Session<'a> {
 pub(super) async fn connect(
     args: &CliArgs,
     options: KubectlOptions,
-) -> Result<Session<'_>, Failure> {
+) -> Result<ClientLaunch<'_>, Failure> {
     let program = PROGRAMS.into_iter().find_map(child::find).ok_or_else(|| {
         Failure::unavailable(
             "neither redis-cli nor valkey-cli is in PATH; install one, for example from the \
@@ -76,10 +76,10 @@ pub(super) async fn connect(
     let cluster = args.target.find(options).await?;
     let login = args.login.resolve(&cluster).await?;
     let forward = routers::forward(&cluster, ROUTER_RESP_PORT, None).await?;
-    Ok(Session { program, arguments: &args.arguments, cluster, login, forward })
+    Ok(ClientLaunch { program, arguments: &args.arguments, cluster, login, forward })
 }
 
-impl Session<'_> {
+impl ClientLaunch<'_> {
     /// Runs the client and passes signals on to it. Returns its exit code.
     pub(super) async fn run(self, signals: &mut Shutdown) -> Result<u8, Failure> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;

@@ -29,7 +29,7 @@ mod units;
 
 use std::borrow::Cow;
 
-use commands::{CommandError, Growth, Session};
+use commands::{CommandError, Growth, ShardSession};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, lookup};
@@ -57,7 +57,7 @@ impl Executor {
     /// Executes one command, or returns what the connection must do or wait for instead.
     pub(crate) fn execute(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         command: &Command,
         prefetch: Prefetch,
         server_info: impl FnOnce() -> ServerInfo,
@@ -115,7 +115,7 @@ impl Executor {
     #[inline]
     fn run(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
@@ -159,7 +159,7 @@ impl Executor {
     #[inline]
     fn invocation(
         &self,
-        session: &Session,
+        session: &ShardSession,
         header: Option<&Header>,
         id: Id,
         prefetch: Prefetch,
@@ -183,7 +183,7 @@ impl Executor {
     #[cold]
     fn hand_back(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         invocation: Invocation,
         command: &Command,
         reason: NotRun,
@@ -216,7 +216,7 @@ impl Executor {
 
     fn run_keyed(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
@@ -238,7 +238,7 @@ impl Executor {
     fn run_with_key_buffer(
         &mut self,
         keys: &mut Vec<RecordKey>,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
@@ -289,7 +289,7 @@ impl Executor {
     /// Runs every check that can stop a command, before any of it is applied.
     fn check_keys(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         database: u8,
         Call { command, spec, keys }: Call<'_>,
         role: Role,
@@ -321,7 +321,7 @@ impl Executor {
     /// Decides what happens to a command that did not run. If its range is unavailable, a router
     /// gets an immediate refusal and the range is blocked on its connection. Other clients are held
     /// if the range is only frozen.
-    fn resolve_not_run(&mut self, session: &mut Session, reason: NotRun) -> CommandOutcome {
+    fn resolve_not_run(&mut self, session: &mut ShardSession, reason: NotRun) -> CommandOutcome {
         let refusal = match reason {
             NotRun::Failed(error) => return error_reply(error.into_text()),
             NotRun::Escaped => return error_reply(alone::DECLINED),
@@ -356,14 +356,14 @@ impl Executor {
     }
 
     /// Arranges a wake-up for a command that has met a lock, and returns its refusal.
-    fn await_unlock(&mut self, session: &Session, point: Point) -> RangeRefusal {
+    fn await_unlock(&mut self, session: &ShardSession, point: Point) -> RangeRefusal {
         self.locks.note_refused(session, point);
         RangeRefusal::Locked(point.slot())
     }
 }
 
 /// Handles a command that is not in the command table.
-fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
+fn run_unlisted(session: &ShardSession, command: &Command) -> CommandOutcome {
     match session.client.handle_unlisted(command) {
         Unlisted::Reply(reply) => CommandOutcome::Reply(reply, 0),
         Unlisted::Close(reply) => {
@@ -377,7 +377,7 @@ fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
 /// The only key of a command, if its router has hashed it already.
 #[inline]
 fn routed_key(
-    session: &Session,
+    session: &ShardSession,
     command: &Command,
     spec: &CommandSpec,
     hash: KeyHash,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use commands::Session;
+use commands::ShardSession;
 use planted::Bug;
 use ring::{KeyHash, Point, RangeSet, RingRange};
 use router_protocol::RangeRefusal;
@@ -114,7 +114,7 @@ pub(super) fn check_captures(
 }
 
 impl Executor {
-    pub(super) fn guards<'a>(&'a self, session: &'a Session, database: u8) -> Guards<'a> {
+    pub(super) fn guards<'a>(&'a self, session: &'a ShardSession, database: u8) -> Guards<'a> {
         let Self { range_table, captures, renames, locks, .. } = self;
         Guards {
             hash: range_table.key_hash(database),
@@ -128,7 +128,7 @@ impl Executor {
 
     /// Blocks commands in two cases. While the leader's lease is unconfirmed, another replica may
     /// be the leader. Until the shard is admitted, key placement is unknown.
-    pub(super) fn check_admission(&self, session: &Session) -> Result<(), NotRun> {
+    pub(super) fn check_admission(&self, session: &ShardSession) -> Result<(), NotRun> {
         if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived_by)
             && !planted::is(Bug::ServeWithoutLease)

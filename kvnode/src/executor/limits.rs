@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use commands::{CommandError, Session};
+use commands::{CommandError, ShardSession};
 use resp::redis::Reply;
 use ring::DatabaseSet;
 use router_protocol::settings::Closed;
@@ -86,7 +86,7 @@ impl ExecutorLimits {
 
     /// The limits of the request that is running in `session`.
     #[inline]
-    pub(crate) fn for_session(&self, session: &Session) -> runner::Limits {
+    pub(crate) fn for_session(&self, session: &ShardSession) -> runner::Limits {
         let documents = match self.documents {
             Some(documents) if session.is_router => documents,
             _ if session.has_documents() => DatabaseSet::ALL,
@@ -103,7 +103,7 @@ impl ExecutorLimits {
 }
 
 /// Checks that the peer can take the reply to a write, which must not commit otherwise.
-pub(super) fn check_reply(session: &Session, reply: &Reply) -> Result<(), CommandError> {
+pub(super) fn check_reply(session: &ShardSession, reply: &Reply) -> Result<(), CommandError> {
     let limit = session.max_reply_bytes;
     if reply.n_bytes() <= limit {
         return Ok(());

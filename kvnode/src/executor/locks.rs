@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use commands::{CommandError, Session};
+use commands::{CommandError, ShardSession};
 use planted::Bug;
 use resp::commands::CommandSpec;
 use ring::{Point, RangeSet, RingRange};
@@ -34,7 +34,7 @@ pub(crate) enum LockWaiter {
 }
 
 impl LockWaiter {
-    pub(super) const fn of(session: &Session) -> Self {
+    pub(super) const fn of(session: &ShardSession) -> Self {
         if session.is_router { Self::Router(session.client.id()) } else { Self::Clients }
     }
 }
@@ -149,7 +149,7 @@ impl Locks {
     }
 
     /// Arranges a wake-up for a command that has met the lock at `point`.
-    pub(super) fn note_refused(&mut self, session: &Session, point: Point) {
+    pub(super) fn note_refused(&mut self, session: &ShardSession, point: Point) {
         let waiter = LockWaiter::of(session);
         self.woken.note_delayed(point, since_boot());
         if self.woken.precedence(point).is_some() || self.participant.has_database_lock() {
@@ -164,7 +164,7 @@ impl Locks {
 
     /// Lets transactions have the keys again that were kept free for a refused command.
     #[inline]
-    pub(super) fn note_served(&mut self, session: &Session, keys: &[RecordKey]) {
+    pub(super) fn note_served(&mut self, session: &ShardSession, keys: &[RecordKey]) {
         if !self.participant.is_idle() {
             let waiter = LockWaiter::of(session);
             keys.iter().for_each(|key| self.participant.note_served(key.point(), waiter));

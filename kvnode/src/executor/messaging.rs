@@ -12,7 +12,7 @@ pub(super) mod woken;
 
 use std::time::Duration;
 
-use commands::{Session, count_available};
+use commands::{ShardSession, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Awaited, Namespace, Reply, Subscriptions};
@@ -47,7 +47,7 @@ impl Executor {
     /// Runs a pub/sub command outside a script or transaction.
     pub(super) fn run_pubsub(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         context: &RequestContext,
         command: &Command,
         spec: &CommandSpec,
@@ -78,7 +78,7 @@ impl Executor {
 
     /// Whether a router would repeat a message that subscribers have received, unless it is
     /// committed first. That needs a check of its own while a full disk rules out a journal.
-    fn would_be_repeated(&mut self, session: &Session) -> bool {
+    fn would_be_repeated(&mut self, session: &ShardSession) -> bool {
         self.is_replicated()
             && session.receipts.is_some_and(|id| self.data.writer.receipts().is_recording(id))
     }

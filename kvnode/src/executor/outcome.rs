@@ -34,7 +34,7 @@ pub(crate) enum CommandOutcome {
     Hold(Hold),
     /// The command has met a lock, and nothing was applied. Later commands pass it, and it runs
     /// again after the wake-up for the transaction with this ID, which must come within about a
-    /// second. Allowed only if [`commands::Session::may_park`].
+    /// second. Allowed only if [`commands::ShardSession::may_park`].
     Parked(u64),
     /// Reply once the view number differs from this one, or after a timeout. The tag identifies
     /// what the router already has.

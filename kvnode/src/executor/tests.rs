@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Shard};
-use commands::Session;
+use commands::ShardSession;
 use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;
@@ -70,14 +70,14 @@ struct Fixture {
     executor: Executor,
     store: Store,
     engine: Arc<FaultyEngine>,
-    client: Session,
-    router: Session,
+    client: ShardSession,
+    router: ShardSession,
     time: Arc<TestClock>,
     _dir: TempDir,
 }
 
-fn session() -> Session {
-    Session::new(resp::redis::Session::new(1, "client:1".into(), "node:1".into(), 0))
+fn session() -> ShardSession {
+    ShardSession::new(resp::redis::Session::new(1, "client:1".into(), "node:1".into(), 0))
 }
 
 impl Fixture {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use commands::Session;
+use commands::ShardSession;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
 use shard_api::value_limit::{MAX_BYTES, lowest};
@@ -55,7 +55,7 @@ impl Executor {
     #[inline]
     pub(super) fn limits_of(
         &self,
-        session: &Session,
+        session: &ShardSession,
         spec: &CommandSpec,
         command: &Command,
     ) -> runner::Limits {

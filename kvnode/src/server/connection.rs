@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use bytes::BytesMut;
-use commands::Session;
+use commands::ShardSession;
 use net::{Stream, close};
 use planted::Bug;
 use resp::redis::Reply;
@@ -49,7 +49,7 @@ pub(super) struct Connection {
     stream: Stream,
     /// Signals a shutdown or, on a plaintext connection, that TLS has become required.
     drain: DrainToken,
-    session: Session,
+    session: ShardSession,
     decoder: CommandDecoder,
     /// The header of the request that is being decoded.
     header: Option<Header>,
@@ -105,7 +105,7 @@ impl Connection {
         thread: Rc<DataThread>,
         stream: Stream,
         drain: DrainToken,
-        session: Session,
+        session: ShardSession,
     ) -> Self {
         let view = thread.executor.borrow().watch_view();
         Self {
@@ -375,7 +375,7 @@ fn reserve_input(input: &mut BytesMut, missing_bytes: usize) -> &mut BytesMut {
 }
 
 /// The decoder limits for this session, which are stricter before authentication.
-fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
+fn limits(thread: &DataThread, session: &ShardSession) -> resp::Limits {
     let limits = thread.config.decoder_limits();
     if session.is_locked() { resp::redis::limits_before_auth(limits) } else { limits }
 }

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::condition::ConditionState;
 use crate::observed::ObservedJobs;
 use crate::validate::ValidCluster;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The age of the newest point at which the archive is behind, in seconds.
 const MAX_AGE: i64 = 180;
@@ -20,7 +20,7 @@ const FRESH_AGE: i64 = 45;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const FIRST_POINT_INTERVAL: Duration = Duration::from_secs(10);
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// The UID of the archiver's Deployment, if it has to be deleted. In a copy of a namespace, it
     /// has the address of the original cluster.
     pub(crate) fn unwanted_archiver<'a>(&self, jobs: &'a ObservedJobs) -> Option<&'a str> {

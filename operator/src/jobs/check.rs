@@ -12,9 +12,9 @@ use super::restore::RestoreStep;
 use crate::build::{Manifest, jobs};
 use crate::condition::ConditionState;
 use crate::observed::{JobState, ObservedJob, ObservedJobs};
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// Whether the ring is closed to clients, although no restore has been asked for.
     pub(super) fn is_starting_empty(&self, status: &KvClusterStatus) -> bool {
         self.is_restoring()

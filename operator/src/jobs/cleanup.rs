@@ -6,7 +6,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::observed::{JobPod, JobState, ObservedJob, ObservedJobs};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// Kubernetes dates this taint when it sets it on a node that has stopped reporting.
 const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
@@ -16,7 +16,7 @@ const BACKUP_GRACE: i64 = 15;
 /// batch for two minutes, which could bring back keys that clients have deleted by then.
 const RESTORE_GRACE: i64 = 150;
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// The UID of the CronJob, if it has to be deleted. Even a suspended one could be run by hand.
     pub(crate) fn unwanted_cron_job<'a>(&self, jobs: &'a ObservedJobs) -> Option<&'a str> {
         let cron_job = jobs.cron_job.as_ref()?;

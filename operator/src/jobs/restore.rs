@@ -12,7 +12,7 @@ use ring::DatabaseSet;
 use crate::build::{Manifest, jobs};
 use crate::condition::{ConditionState, summarize};
 use crate::observed::{JobState, ObservedJob, ObservedJobs};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// Advised only while the ring is restoring, which means that no client has been served.
 const START_OVER: &str = "delete the KvCluster and its PVCs";
@@ -28,7 +28,7 @@ pub(crate) enum RestoreStep<'a> {
     Finish,
 }
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// Whether the cluster may hold only part of the backup that it was created from.
     pub(crate) fn is_restoring(&self) -> bool {
         self.document.is_some_and(ring::RingDocument::is_restoring)

@@ -8,7 +8,7 @@ use kube::api::ListParams;
 use super::watches::api;
 use crate::error::api::{error_message, is_forbidden};
 use crate::quota;
-use crate::view::View;
+use crate::view::ClusterView;
 
 const FAILED_CREATE: &str = "FailedCreate";
 const SUCCESSFUL_CREATE: &str = "SuccessfulCreate";
@@ -29,14 +29,14 @@ pub(crate) async fn failed_create(client: &Client, namespace: &str, uid: &str) -
 }
 
 /// Returns why the StatefulSet cannot create a pod that it lacks.
-pub(crate) async fn of_missing_pod(client: &Client, view: View<'_>) -> Option<String> {
+pub(crate) async fn of_missing_pod(client: &Client, view: ClusterView<'_>) -> Option<String> {
     let set = view.observed.stateful_set.as_ref()?;
     failed_create(client, &view.cluster.namespace, &set.uid).await
 }
 
 /// Returns why the next planned restart must wait, if the pod's successor might not be admitted,
 /// or could not be scheduled.
-pub(crate) async fn of_restart(client: &Client, view: View<'_>) -> Option<String> {
+pub(crate) async fn of_restart(client: &Client, view: ClusterView<'_>) -> Option<String> {
     let (name, pod) = view.next_restart()?;
     if let Some(refusal) = view.node_refusal(name) {
         return Some(refusal);
@@ -91,8 +91,12 @@ mod tests {
         let mut case = stable_cluster(2);
         case.pod("demo-1").revision = "old".to_owned();
         let document = case.document.as_ref();
-        let view =
-            View { cluster: &case.cluster, observed: &case.observed, document, ring: &case.ring };
+        let view = ClusterView {
+            cluster: &case.cluster,
+            observed: &case.observed,
+            document,
+            ring: &case.ring,
+        };
         for (code, n_pods, waits) in
             [(200, "2", false), (200, "1", true), (500, "2", true), (403, "1", false)]
         {

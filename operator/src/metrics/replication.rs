@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use shard_api::SyncState;
 
 use crate::status::min_in_sync_replicas;
-use crate::view::View;
+use crate::view::ClusterView;
 
 const GAUGES: [(&str, &str); 7] = [
     ("copies_wanted", "Desired number of replicas per shard"),
@@ -44,7 +44,7 @@ impl ReplicationMetrics {
     }
 
     /// Updates a cluster's gauges, or removes them if the cluster is unreplicated.
-    pub(crate) fn set(&self, cluster: &ClusterName, view: &View<'_>) {
+    pub(crate) fn set(&self, cluster: &ClusterName, view: &ClusterView<'_>) {
         if !view.observed.replication.is_enabled {
             return self.forget(cluster);
         }

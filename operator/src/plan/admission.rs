@@ -6,7 +6,7 @@
 use crd::OperationKind;
 
 use super::{PodReplacement, Step};
-use crate::view::View;
+use crate::view::ClusterView;
 
 impl<'a> Step<'a> {
     /// If this step replaces a serving pod or a healthy volume, returns the operation and its pod.
@@ -28,7 +28,7 @@ impl<'a> Step<'a> {
     }
 }
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// Whether a step may be taken now. Repairs never wait.
     pub(super) fn admits(&self, step: &Step<'_>) -> bool {
         let Some((_, pod)) = step.operation() else { return true };

@@ -3,9 +3,9 @@
 use rebalance::UpgradeInput;
 use ring::ClusterVersion;
 
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// What the rollback window needs to know, once there is a ring.
     pub(crate) fn upgrade_input(&self) -> Option<UpgradeInput<'a>> {
         let document = self.document?;

@@ -2,9 +2,9 @@
 
 use super::{PodReplacement, Step};
 use crate::observed::{NodeHealth, ObservedPod, VolumeDecision};
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// Replaces a pod whose PVC is terminating, or otherwise deletes a PVC whose timer has expired.
     pub(super) fn healing_step(&self) -> Option<Step<'a>> {
         let observed = self.observed;

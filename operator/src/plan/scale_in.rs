@@ -10,9 +10,9 @@ use crd::{FORCE_SCALE_IN, PvcRetention};
 
 use crate::factor::FactorDelay;
 use crate::validate::ValidCluster;
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     fn is_scale_in_pending(&self) -> bool {
         self.document.is_some_and(|document| {
             document.leaving.is_empty()

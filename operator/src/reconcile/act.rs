@@ -23,7 +23,7 @@ use crate::replicas::healing::Healer;
 use crate::replicas::hosting::Hosting;
 use crate::upgrade::stored_record;
 use crate::validate::ValidCluster;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The result of acting on the decisions.
 pub(super) struct Outcome {
@@ -38,7 +38,12 @@ pub(super) struct Outcome {
 }
 
 /// Sends the desired state of the ring to the coordinator.
-fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs: &ObservedJobs) {
+fn update_ring(
+    coordinator: &Coordinator,
+    view: &ClusterView<'_>,
+    plan: &Plan<'_>,
+    jobs: &ObservedJobs,
+) {
     coordinator.set_sites(view.observed.sites().collect());
     coordinator.force_scale_in(view.cluster.is_scale_in_forced.then_some(plan.members.len()));
     if let Err(error) = coordinator.set_members(&plan.members) {
@@ -90,8 +95,8 @@ impl Reconcile<'_> {
     }
 
     /// Deletes the objects that the spec has switched off, but not a user's own of the same names.
-    async fn delete_disabled_objects(&self, view: &View<'_>) -> Result<(), ReconcileError> {
-        let View { cluster, observed, .. } = view;
+    async fn delete_disabled_objects(&self, view: &ClusterView<'_>) -> Result<(), ReconcileError> {
+        let ClusterView { cluster, observed, .. } = view;
         let namespace = &cluster.namespace;
         let owned_uid = |kind: &str, name: &str| {
             let found = self.context.watched.metadata(kind, namespace, name)?;

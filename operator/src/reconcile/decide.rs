@@ -15,12 +15,12 @@ use crate::kubernetes::refusals;
 use crate::plan::Plan;
 use crate::replicas::hosting::{Hosting, new_group_id};
 use crate::upgrade::stored_window;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// What a reconcile is going to do.
 pub(super) struct Decisions<'a> {
     /// The state that the plan was made for.
-    pub(super) view: View<'a>,
+    pub(super) view: ClusterView<'a>,
     pub(super) plan: Plan<'a>,
     /// The commands that move replicas to their places.
     pub(super) commands: Vec<HostCommand>,

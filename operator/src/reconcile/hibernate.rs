@@ -12,7 +12,7 @@ use crate::build::{hold_nodes, workloads};
 use crate::hibernation::stopped_status;
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
-use crate::view::View;
+use crate::view::ClusterView;
 
 impl Reconcile<'_> {
     /// Scales the storage pods and the routers to zero, and suspends the backups.
@@ -22,8 +22,12 @@ impl Reconcile<'_> {
         self.stop_background_tasks();
         let document = resource.status.as_ref().and_then(|it| it.ring_document().ok()?);
         let ring = &rebalance::Status::default();
-        let view =
-            View { cluster: &cluster, observed: &observed, document: document.as_ref(), ring };
+        let view = ClusterView {
+            cluster: &cluster,
+            observed: &observed,
+            document: document.as_ref(),
+            ring,
+        };
 
         let jobs = watched.jobs(&cluster.namespace, &cluster.name);
         let scheduled = self.schedule_backups(view, &jobs).await;

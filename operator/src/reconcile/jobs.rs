@@ -27,13 +27,13 @@ use crate::kubernetes::watches::api;
 use crate::observed::{JobState, ObservedJob, ObservedJobs};
 use crate::security::credentials;
 use crate::validate::{check_backup, check_job};
-use crate::view::View;
+use crate::view::ClusterView;
 
 impl Reconcile<'_> {
     /// Acts on the Jobs, and adds the restore to the report.
     pub(super) async fn run_jobs(
         &mut self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         coordinator: &Coordinator,
         report: Report,
     ) -> Report {
@@ -60,7 +60,7 @@ impl Reconcile<'_> {
         }
     }
 
-    async fn observe_jobs(&self, view: View<'_>) -> ObservedJobs {
+    async fn observe_jobs(&self, view: ClusterView<'_>) -> ObservedJobs {
         let namespace = &view.cluster.namespace;
         let mut jobs = self.context.watched.jobs(namespace, &view.cluster.name);
         for job in jobs.backups.iter_mut().chain(&mut jobs.restore).chain(&mut jobs.check) {
@@ -74,7 +74,7 @@ impl Reconcile<'_> {
     /// Ends the pods of the `selected` Jobs in which only sidecars still run.
     async fn stop_sidecars(
         &self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         selected: &[ObservedJob],
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
@@ -106,7 +106,7 @@ impl Reconcile<'_> {
     /// Deletes the backup Jobs that will not finish. Fails if another one cannot get a pod.
     async fn unblock_backups(
         &mut self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
         if view.cluster.spec.backup.is_none() {
@@ -139,7 +139,7 @@ impl Reconcile<'_> {
     /// Maintains the CronJob and the archiver.
     pub(super) async fn schedule_backups(
         &mut self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
         if let Some(uid) = view.unwanted_archiver(jobs) {
@@ -170,7 +170,7 @@ impl Reconcile<'_> {
 
     async fn restore(
         &mut self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         jobs: &ObservedJobs,
         coordinator: &Coordinator,
     ) -> Result<(), ReconcileError> {
@@ -205,7 +205,7 @@ impl Reconcile<'_> {
     /// Maintains the Job that looks for the cluster's data in `backup.location`.
     async fn check_backups(
         &mut self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
         let (cluster, stored) = (view.cluster, self.stored_status());

@@ -24,7 +24,7 @@ use crate::observed::ObservedState;
 use crate::replicas::hosting::Hosting;
 use crate::status::balance_request;
 use crate::validate::{ValidCluster, validate};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// What is known without contacting a pod.
 pub(super) struct Objects<'a> {
@@ -46,9 +46,9 @@ pub(super) struct Observation {
 }
 
 impl Observation {
-    pub(super) fn view(&self) -> View<'_> {
+    pub(super) fn view(&self) -> ClusterView<'_> {
         let Self { cluster, observed, document, ring, .. } = self;
-        View { cluster, observed, document: document.as_ref(), ring }
+        ClusterView { cluster, observed, document: document.as_ref(), ring }
     }
 }
 

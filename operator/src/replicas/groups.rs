@@ -12,7 +12,7 @@ use shard_api::{HostCommand, Hosts, ShardAddresses};
 
 use crate::observed::{ObservedReplication, ObservedState};
 use crate::validate::ValidCluster;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The replica groups of one KvCluster.
 #[derive(Default)]
@@ -88,7 +88,7 @@ impl Groups {
     /// Plans the commands to send to the pods. The closure generates the ID of a new group.
     pub(crate) fn commands(
         &mut self,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         accepted: &[AcceptedLoss],
         new_id: impl Fn() -> u64,
     ) -> Vec<HostCommand> {

@@ -21,7 +21,7 @@ use self::zone_outage::Zones;
 use crate::observed::{
     KeepReason, ObservedPvc, ObservedVolume, ReplacementCause, VolumeDecision, ZONE,
 };
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// An election that takes longer counts as a loss of quorum.
 const MAX_FAILOVER: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ impl Healer {
     /// time.
     pub(crate) fn observe(
         &mut self,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         announced: &[VolumeReplacement],
         now: Duration,
         wall: &Time,
@@ -165,7 +165,7 @@ impl Healer {
     /// is checked before the timer has held for the whole of `replaceAfterSeconds`.
     fn decide(
         &self,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         pod_name: &str,
         cause: ReplacementCause,
         countdown: &Countdown,
@@ -237,7 +237,7 @@ impl Healer {
     /// Returns the running timer of a PVC, or a new one.
     fn countdown(
         &self,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         pod_name: &str,
         pvc: &ObservedPvc,
         cause: &ReplacementCause,
@@ -253,7 +253,7 @@ impl Healer {
 
     /// Adds the pending attempt to `tried_moves` once its PVC is terminating or gone. Drops the
     /// attempt if the replacement was canceled.
-    fn settle_attempt(&mut self, view: &View<'_>) {
+    fn settle_attempt(&mut self, view: &ClusterView<'_>) {
         let Some(attempt) = self.attempt.take() else { return };
         let mut pvcs = view.observed.pvcs.values();
         if !pvcs.any(|it| it.uid == attempt.pvc_uid && !it.is_terminating) {
@@ -264,7 +264,7 @@ impl Healer {
     }
 
     /// Forgets moves that have succeeded, and moves to nodes or zones that no longer exist.
-    fn forget_moves(&mut self, view: &View<'_>) {
+    fn forget_moves(&mut self, view: &ClusterView<'_>) {
         let observed = view.observed;
         let is_spread = observed.are_all_placed()
             && !observed.are_zones_lopsided()
@@ -293,7 +293,7 @@ impl Healer {
 }
 
 impl Quorum {
-    fn next(self, view: &View<'_>, now: Duration) -> Self {
+    fn next(self, view: &ClusterView<'_>, now: Duration) -> Self {
         let document =
             view.document.filter(|_| view.is_bootstrapped() && view.ring.lost.is_empty());
         let Some(document) = document else { return Self::Lost };

@@ -23,7 +23,7 @@ use super::scheduling::has_room;
 use crate::error::api::is_forbidden;
 use crate::hold::queue::Queue;
 use crate::observed::{ObservedNode, ObservedState, ObservedVolume};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// Maximum number of nodes whose pods one reconcile lists.
 const MAX_MEASURED: usize = 16;
@@ -138,7 +138,7 @@ impl Capacity {
     pub(crate) async fn measure(
         &mut self,
         client: &Client,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         valid_since: Duration,
     ) -> BTreeSet<String> {
         let (now, destinations) = (since_boot(), view.possible_destinations());

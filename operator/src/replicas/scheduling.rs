@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::build::resources;
 use crate::observed::{NodeHealth, ObservedNode, ObservedState};
 use crate::quantity::millis;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The prefixes of taints that describe a node's current state, and not what it is for.
 const TRANSIENT_TAINTS: [&str; 5] = [
@@ -27,7 +27,7 @@ const TRANSIENT_TAINTS: [&str; 5] = [
 const UNREACHABLE_VOLUME: &str = "no node that it selects can reach its volume, which can move \
     only by being replaced in a replicated cluster";
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// Returns why a storage pod must not be restarted, if no node matches its replacement.
     pub(crate) fn node_refusal(&self, pod: &str) -> Option<String> {
         let cluster = self.cluster;

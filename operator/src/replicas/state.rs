@@ -15,7 +15,7 @@ use super::trends::Trends;
 use crate::observed::{ObservedReplication, ObservedState};
 use crate::plan::Plan;
 use crate::status::{Pending, Reporter};
-use crate::view::View;
+use crate::view::ClusterView;
 use crate::volumes::GrowthTimer;
 
 /// The time within which the StatefulSet controller retries the creation of a pod.
@@ -62,7 +62,7 @@ impl ReplicaState {
     /// commands that implement it. The closure generates the ID of a new replica group.
     pub(crate) fn place_replicas(
         &mut self,
-        base: View<'_>,
+        base: ClusterView<'_>,
         accepted: &[AcceptedLoss],
         new_id: impl Fn() -> u64,
     ) -> (ObservedState, Vec<HostCommand>) {
@@ -82,7 +82,7 @@ impl ReplicaState {
     /// each volume that is unreachable, on the wrong node or of the wrong class.
     pub(crate) fn review_volumes(
         &mut self,
-        placed: View<'_>,
+        placed: ClusterView<'_>,
         nodes_with_room: BTreeSet<String>,
         stored: &KvClusterStatus,
         now: Duration,
@@ -105,7 +105,7 @@ impl ReplicaState {
     /// operator has started, so that the conditions do not flicker.
     pub(crate) fn status(
         &self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         plan: &Plan<'_>,
         is_workload_stale: bool,
         stored: KvClusterStatus,
@@ -123,14 +123,14 @@ impl ReplicaState {
 
     /// Whether the StatefulSet has lacked a pod for so long that its last failure to create one
     /// still applies. Its events remain after their cause, such as a terminating PVC, has gone.
-    pub(crate) fn is_pod_overdue(&mut self, view: View<'_>, now: Duration) -> bool {
+    pub(crate) fn is_pod_overdue(&mut self, view: ClusterView<'_>, now: Duration) -> bool {
         self.pod_missing_since =
             view.is_pod_missing().then(|| self.pod_missing_since.unwrap_or(now));
         self.pod_missing_since.is_some_and(|since| now >= since + MAX_POD_CREATION)
     }
 
     /// Whether a decision may change without any event that would trigger a reconcile.
-    pub(crate) fn is_waiting(&self, view: View<'_>) -> bool {
+    pub(crate) fn is_waiting(&self, view: ClusterView<'_>) -> bool {
         self.healer.is_unsettled()
             || view.observed.is_placement_pending()
             || view.pending_class().is_some()

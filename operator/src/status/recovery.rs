@@ -10,7 +10,7 @@ use super::Reporter;
 use crate::condition::ConditionState;
 use crate::factor;
 use crate::validate::ValidCluster;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The term in which a ring is created. A recovered ring has a term above those on its volumes.
 const FIRST_TERM: u64 = 1;
@@ -20,7 +20,7 @@ impl Reporter<'_> {
     /// ring is closed, that is the evidence that it holds no part of a backup. Under an earlier
     /// cluster's ID the condition stays, because nothing else would tell that the data is missing.
     pub(super) fn started_empty(&self) -> Option<ConditionState> {
-        let (View { cluster, observed, document, .. }, before) = (self.view, self.before);
+        let (ClusterView { cluster, observed, document, .. }, before) = (self.view, self.before);
         let is_open = document.is_some_and(|it| !it.is_restoring());
         let is_created = match document {
             Some(document) => document.term == FIRST_TERM,

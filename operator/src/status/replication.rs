@@ -10,7 +10,7 @@ use super::{Reporter, joined};
 use crate::condition::ConditionState;
 use crate::factor::FactorDelay;
 use crate::observed::{NodeHealth, ObservedGroup, ObservedNode, ZONE};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// Progress is rounded down to a multiple of this, since each change writes the status.
 const PERCENT_STEP: u8 = 5;
@@ -19,7 +19,7 @@ const NO_NODE_ACCESS: &str = "the operator cannot read Nodes, PersistentVolumes 
     rbac.readNodes)";
 
 /// The lowest number of in-sync replicas of any shard in the ring.
-pub(crate) fn min_in_sync_replicas(view: View<'_>) -> usize {
+pub(crate) fn min_in_sync_replicas(view: ClusterView<'_>) -> usize {
     let in_sync = |shard: &str| match view.observed.replication.groups.get(shard) {
         Some(group) => group.status.in_sync,
         None => view.shard(shard).is_some_and(|one| one.ready).into(),

@@ -2,9 +2,9 @@
 //! [`crate::replicas::healing`] decides when.
 
 use crate::observed::{ObservedPvc, ReplacementCause};
-use crate::view::View;
+use crate::view::ClusterView;
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// The class that the volumes are moving to. A move starts only if the spec differs from the
     /// PVC template, because adopted PVCs may have any class although nobody has changed it.
     pub(crate) fn pending_class(&self) -> Option<&'a String> {

@@ -9,7 +9,7 @@ use shard_api::Usage;
 
 use crate::observed::ObservedPvc;
 use crate::quantity::bytes;
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The share of a volume at which it grows. The alert RingkvDiskAlmostFull fires at 0.85.
 const MAX_USED_SHARE: f64 = 0.75;
@@ -48,7 +48,7 @@ impl Measurement<'_> {
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// The size that every volume should have, in bytes.
     pub(crate) fn volume_bytes(&self) -> u128 {
         let requested = self.used_pvcs().filter_map(|(_, pvc)| bytes(&pvc.size)).max();

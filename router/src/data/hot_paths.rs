@@ -29,7 +29,7 @@ use crate::{Config, OptionValues, PipelineOrder, Source};
 const READ_BYTES: usize = 64 * 1024;
 
 /// A data thread with one client and a connection to each shard.
-pub struct Relay {
+pub struct WorkerFixture {
     worker: Rc<Worker>,
     client: Rc<Client>,
     shards: Vec<ShardLink>,
@@ -51,7 +51,7 @@ pub struct Round {
     replies: Vec<Bytes>,
 }
 
-impl Relay {
+impl WorkerFixture {
     /// Creates a relay to the shards of this ring, each of which serves its assigned ranges.
     ///
     /// # Panics

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use transactions::Priority;
-use transactions::forwarding::{Executed, Ledger};
+use transactions::forwarding::{Executed, RunLedger};
 
 use crate::commands::script_history::Fingerprint;
 use crate::commands::spanning::DatabaseRequest;
@@ -52,9 +52,9 @@ mod unit;
 
 use backlogs::Backlogs;
 use cause::Cause;
-use forwarding::{Calls, Directory, MAX_RUN_BYTES, Relays};
+use forwarding::{Calls, Directory, MAX_RUN_BYTES, RelayConnections};
 use job::{Job, Origin};
-use link::Link;
+use link::StepLink;
 use routes::{Peer, Routes};
 use scheduler::{Entry, Scheduler};
 use unit::{Forecast, Forgotten};
@@ -97,7 +97,7 @@ pub(crate) struct Transactions {
     tasks: TaskTracker,
     routes: RefCell<Rc<Routes>>,
     /// Links to shards that have moved or left, kept until their steps have finished.
-    retired: RefCell<Vec<Rc<Link>>>,
+    retired: RefCell<Vec<Rc<StepLink>>>,
     scripts: RefCell<Scripts>,
     hints: RefCell<Hints>,
     forecast: RefCell<Forecast>,
@@ -106,8 +106,8 @@ pub(crate) struct Transactions {
     random: RefCell<SplitMix64>,
     directory: RefCell<Directory>,
     calls: RefCell<Calls>,
-    ledger: RefCell<Ledger>,
-    relays: RefCell<Relays>,
+    ledger: RefCell<RunLedger>,
+    relays: RefCell<RelayConnections>,
     /// When this worker has last answered another one.
     answered_at: Cell<Option<Instant>>,
 }

@@ -76,7 +76,7 @@ pub(crate) async fn run(
             loop {
                 // The workers' connections to the same shard report its failures.
                 let connection = dialer.connect(shard, cluster, |_, _| {}).await;
-                let mut link = Link {
+                let mut link = PeerLink {
                     peers: &peers,
                     config: &config,
                     roster: &mut roster,
@@ -107,7 +107,7 @@ pub(crate) async fn run(
 }
 
 /// One connection to the relay. Dropping it fails the requests that have no response yet.
-struct Link<'a> {
+struct PeerLink<'a> {
     peers: &'a Peers,
     config: &'a Config,
     roster: &'a mut Roster,
@@ -121,7 +121,7 @@ struct Link<'a> {
     received: FuturesUnordered<LocalBoxFuture<'static, (u64, u64, Response)>>,
 }
 
-impl Link<'_> {
+impl PeerLink<'_> {
     /// Exchanges messages until the connection fails.
     async fn run(&mut self, outbox: &mut Inbox) -> io::Result<!> {
         self.feed.push(&feed::Request::Join(self.peers.id));

@@ -2,7 +2,7 @@
 //! router reads the clock once, during setup.
 
 use resp::{Command, Value};
-use router::hot_paths::{Relay, Round};
+use router::hot_paths::{Round, WorkerFixture};
 
 use crate::inputs::{self, N_INPUTS, VALUE, each};
 use crate::{Case, Operation};
@@ -26,8 +26,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::long("router/relay an MGET of 16 keys", || relay([inputs::mget(16)], 1)),
 ];
 
-fn relay_of() -> Relay {
-    Relay::new(&inputs::document(N_SHARDS).bootstrapped())
+fn relay_of() -> WorkerFixture {
+    WorkerFixture::new(&inputs::document(N_SHARDS).bootstrapped())
 }
 
 fn find() -> Operation {
@@ -47,7 +47,7 @@ fn get_under(rules: &str) -> Operation {
 }
 
 fn relay_through(
-    mut relay: Relay,
+    mut relay: WorkerFixture,
     commands: impl IntoIterator<Item = Command>,
     batch_size: usize,
 ) -> Operation {

@@ -1,5 +1,5 @@
 //! Pure. A model of transactions across shards, which runs the real `Participant`, `Commit` and
-//! `Ledger`.
+//! `RunLedger`.
 //!
 //! It has far too many states to visit them all, so it samples schedules from fixed seeds. Leases
 //! are perfect, and a handoff or a snapshot is one step: the other models check those protocols.

@@ -18,7 +18,7 @@ const MAX_BLOCKED_RANGES: usize = 1_024;
 
 /// The state of one connection to this shard.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub struct ShardSession {
     /// The standard Redis connection state.
     pub client: ClientSession,
     /// Whether the peer is a router. A router's command that cannot run yet is rejected, not held.
@@ -49,7 +49,7 @@ pub struct Session {
     pub arrived_by: Cell<Option<Duration>>,
 }
 
-impl Session {
+impl ShardSession {
     /// Creates a session for a client that has not identified itself as a router.
     pub fn new(client: ClientSession) -> Self {
         Self {

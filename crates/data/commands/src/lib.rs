@@ -43,7 +43,7 @@ use stored_string::whole_string;
 
 pub use available::count_available;
 pub use chunk::{Chunk, ChunkKind};
-pub use connection::Session;
+pub use connection::ShardSession;
 pub use dispatch::run;
 pub use dump::Elements;
 pub use error::CommandError;

@@ -41,8 +41,8 @@ use clock::{Clock, RunTime};
 use copies::Copies;
 use misses::Misses;
 use round::MAX_PART_KEYS;
-use staging::{Mark, Staging};
-use view::View;
+use staging::{Savepoint, Staging};
+use view::RequestView;
 
 pub use clock::MAX_SKEW_MICROS;
 pub use hints::Hints;
@@ -144,7 +144,7 @@ struct Run {
     time: Option<RunTime>,
     tracked: BTreeSet<RecordKey>,
     touched: Option<BTreeSet<RecordKey>>,
-    start: Mark,
+    start: Savepoint,
     /// The size of its reply and of all earlier ones.
     reply_bytes: usize,
 }
@@ -346,7 +346,7 @@ impl Rehearsal {
         let request = &*self.requests[index];
         let start = self.staging.begin();
         let supervisor = Arc::clone(scripts.supervisor());
-        let mut view = View::new(
+        let mut view = RequestView::new(
             (request, &supervisor),
             self.copies.clock.start_run(index),
             &mut self.copies,
@@ -364,7 +364,7 @@ impl Rehearsal {
         let started = since_boot();
         let result = supervisor.check_client(context.client).and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
-        let View { misses, time, tracked, touched, is_premature, .. } = view;
+        let RequestView { misses, time, tracked, touched, is_premature, .. } = view;
         let time = result.is_ok().then_some(time);
         if result.is_err() {
             self.staging.roll_back(start);

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use engine::{Change, ColumnFamily, LogMarker, TRIMMED_AT_KEY};
-use receipts::{Ledger, SlotChange};
+use receipts::{ReceiptLedger, SlotChange};
 
 use super::vote_log::MAX_SLOTS;
 use super::{Slice, Store, StoreError, VoteLog};
@@ -15,7 +15,8 @@ const NOTE_PREFIX: &[u8] = b"note/";
 /// Key prefix of the stored counts of the slices. The slice's number follows, in two big-endian
 /// bytes. The prefix alone is the key of the writes that those counts lack.
 const TALLY_PREFIX: &[u8] = b"tally/";
-/// Key prefix of the slots of the [`Ledger`]. The slot's number follows, in eight big-endian bytes.
+/// Key prefix of the slots of the [`ReceiptLedger`]. The slot's number follows, in eight big-endian
+/// bytes.
 pub(super) const RECEIPTS_PREFIX: &[u8] = b"receipts/";
 /// Likewise for the slots of the [`VoteLog`].
 pub(super) const VOTES_PREFIX: &[u8] = b"votes/";
@@ -113,10 +114,10 @@ impl Store {
     }
 
     /// Reads the committed sessions and receipts. If that fails, they are forgotten.
-    pub(super) fn load_receipts(&self) -> Ledger {
+    pub(super) fn load_receipts(&self) -> ReceiptLedger {
         let read = |slot| self.read_slot(RECEIPTS_PREFIX, slot);
         let values: Result<Vec<Bytes>, StoreError> = (0..).map_while(read).collect();
-        Ledger::load(&values.unwrap_or_else(|error| {
+        ReceiptLedger::load(&values.unwrap_or_else(|error| {
             error.log_or_exit("cannot read the receipts of recent writes");
             vec![Bytes::new()]
         }))

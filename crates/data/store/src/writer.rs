@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{Change, LogMarker};
-use receipts::Ledger;
+use invariant::invariant;
+use receipts::ReceiptLedger;
 use ring::{DatabaseSet, RingRange};
 use shell::rng::{OsRng, Rng as _};
 
@@ -38,7 +39,7 @@ pub struct Writer {
     flushes: Flushes,
     /// The batch that last changed `flushes`, or 0.
     flushes_batch: BatchNo,
-    receipts: Ledger,
+    receipts: ReceiptLedger,
     votes: VoteLog,
     n_effects: u64,
     marks: Marks,
@@ -80,7 +81,7 @@ impl Writer {
 
     /// Returns the routers' sessions. Each batch stores the receipts recorded before it is sealed.
     #[inline]
-    pub const fn receipts(&mut self) -> &mut Ledger {
+    pub const fn receipts(&mut self) -> &mut ReceiptLedger {
         &mut self.receipts
     }
 
@@ -91,7 +92,7 @@ impl Writer {
     }
 
     /// Returns the log of votes together with the sessions.
-    pub const fn votes_and_receipts(&mut self) -> (&mut VoteLog, &mut Ledger) {
+    pub const fn votes_and_receipts(&mut self) -> (&mut VoteLog, &mut ReceiptLedger) {
         (&mut self.votes, &mut self.receipts)
     }
 
@@ -285,6 +286,13 @@ impl Writer {
         if self.is_open_batch_empty() {
             return None;
         }
+        invariant!(
+            self.ops.iter().enumerate().all(|(index, op)| {
+                let pending = self.overlay.get(op.key());
+                pending.is_some_and(|it| (it.batch, it.index) == (self.open_batch_no, index))
+            }),
+            "a batch has one write for each key, and reads see it"
+        );
         let receipts = self.seal_slots();
         let receipt_bytes: usize = receipts.iter().flat_map(|it| &**it).map(Change::n_bytes).sum();
         self.n_pending_bytes += receipt_bytes;
@@ -331,6 +339,11 @@ impl Writer {
             let Some(batch) = self.sealed.pop_front() else { return };
             self.n_pending_bytes -= batch.n_bytes;
             if self.sealed.is_empty() && self.ops.is_empty() {
+                invariant!(self.n_pending_bytes == 0, "each write is charged until it is released");
+                invariant!(
+                    self.overlay.values().all(|pending| pending.batch <= released),
+                    "reads see a write in the overlay until the engine has it"
+                );
                 self.overlay.clear();
                 return;
             }

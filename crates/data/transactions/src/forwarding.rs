@@ -1,9 +1,9 @@
 //! Pure. How a router worker has requests run by the nominee of a contended key (ADR 57).
 //!
 //! The *origin* sends a *run*, which is a series of one client's requests, and then queries it
-//! until it has the replies. Messages can be lost, repeated and reordered. The nominee's [`Ledger`]
-//! starts each run at most once, and an origin runs a request itself only if the nominee has said
-//! that it never will.
+//! until it has the replies. Messages can be lost, repeated and reordered. The nominee's
+//! [`RunLedger`] starts each run at most once, and an origin runs a request itself only if the
+//! nominee has said that it never will.
 //!
 //! Each answer carries a *stamp*, which is the time on the nominee's monotonic clock. A call
 //! returns the latest stamp, and so grants a [`LEASE`] without comparing two clocks.
@@ -20,7 +20,7 @@ use router_protocol::RequestContext;
 
 use crate::nominations::Nomination;
 
-pub use ledger::{Ledger, MAX_REPLY_BYTES, RETENTION, Reaction, RunId};
+pub use ledger::{MAX_REPLY_BYTES, RETENTION, Reaction, RunId, RunLedger};
 pub use receipts::{Content, Progress, Receipt, Receipts, UnitShare, receipt_numbers};
 
 /// A run may begin to commit until this long after the latest stamp in its calls. A nominee that

@@ -3,12 +3,14 @@
 
 mod forwarded;
 mod journal;
+mod loading;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use invariant::invariant;
 use planted::Bug;
 use resp::Protocol;
 use resp::redis::Reply;
@@ -53,7 +55,7 @@ enum State {
     Closed {
         /// Orders the sessions by when they were closed, even across failovers.
         rank: usize,
-        /// When the session is forgotten. The next [`Ledger::expire`] sets it.
+        /// When the session is forgotten. The next [`ReceiptLedger::expire`] sets it.
         deadline: Option<Duration>,
     },
 }
@@ -79,18 +81,18 @@ struct Stored {
 }
 
 #[derive(Debug)]
-struct Session {
+struct SessionRecord {
     state: State,
     /// The requests below this number may have lost their receipts.
     complete_from: u64,
     stored: VecDeque<Stored>,
     /// The receipts that wait for the next batch.
     pending: BytesMut,
-    /// Their numbers are below this one. It is 0 unless the session is in `Ledger::writers`.
+    /// Their numbers are below this one. It is 0 unless the session is in `ReceiptLedger::writers`.
     pending_end: u64,
 }
 
-impl Session {
+impl SessionRecord {
     fn new(state: State, complete_from: u64) -> Self {
         let (stored, pending) = (VecDeque::new(), BytesMut::new());
         Self { state, complete_from, stored, pending, pending_end: 0 }
@@ -99,8 +101,8 @@ impl Session {
 
 /// The sessions of one shard. A [`Duration`] is a time on the shard's monotonic clock.
 #[derive(Debug)]
-pub struct Ledger {
-    sessions: BTreeMap<SessionId, Session>,
+pub struct ReceiptLedger {
+    sessions: BTreeMap<SessionId, SessionRecord>,
     journal: Journal,
     slots: Slots,
     /// The sessions that have recorded a receipt since the last batch.
@@ -115,40 +117,7 @@ pub struct Ledger {
     sweep_at: Duration,
 }
 
-impl Ledger {
-    /// Loads the values of the slots, in order. All sessions are closed. If a value is malformed,
-    /// they are forgotten, because it may have held the receipts of any of them.
-    pub fn load(values: &[Bytes]) -> Self {
-        let mut ledger = Self {
-            sessions: BTreeMap::new(),
-            journal: Journal::default(),
-            slots: Slots::default(),
-            writers: Vec::new(),
-            pending_bytes: 0,
-            max_bytes: MAX_BYTES,
-            n_batches: 0,
-            next_rank: 0,
-            has_changed_sessions: false,
-            needs_commit: false,
-            is_sweep_due: false,
-            sweep_at: Duration::ZERO,
-        };
-        let Some((list, batches)) = values.split_first() else { return ledger };
-        let decoded = decode(list, batches);
-        let is_damaged = decoded.is_none();
-        let (sessions, n_users) = decoded.unwrap_or_default();
-        ledger.next_rank = sessions.len();
-        ledger.sessions = sessions;
-        for (index, value) in batches.iter().enumerate() {
-            ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
-        }
-        ledger.load_journal();
-        if is_damaged {
-            ledger.note_loss();
-        }
-        ledger
-    }
-
+impl ReceiptLedger {
     /// Lowers the limit on memory to `max_bytes`.
     pub fn limit(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes.min(MAX_BYTES);
@@ -163,7 +132,9 @@ impl Ledger {
     /// Returns false if the ID is taken.
     pub fn open(&mut self, id: SessionId, connection: u64) -> bool {
         let is_new = !self.sessions.contains_key(&id);
-        self.sessions.entry(id).or_insert_with(|| Session::new(State::Open(connection), SUSPENDED));
+        self.sessions
+            .entry(id)
+            .or_insert_with(|| SessionRecord::new(State::Open(connection), SUSPENDED));
         is_new
     }
 
@@ -213,7 +184,7 @@ impl Ledger {
 
     /// Closes a session if it is open, so that none of its requests runs any more.
     pub fn close(&mut self, id: SessionId) {
-        if let Some(Session { state: State::Open(connection), .. }) = self.sessions.get(&id) {
+        if let Some(SessionRecord { state: State::Open(connection), .. }) = self.sessions.get(&id) {
             self.disconnect(*connection);
         }
     }
@@ -288,7 +259,7 @@ impl Ledger {
     /// Drops the oldest stored receipts of one session. Returns false if there are none.
     #[cold]
     fn drop_oldest(&mut self) -> bool {
-        let age = |session: &Session| session.stored.front().map_or(u64::MAX, |it| it.batch);
+        let age = |session: &SessionRecord| session.stored.front().map_or(u64::MAX, |it| it.batch);
         let oldest = self.sessions.iter().min_by_key(|(_, session)| age(session));
         oldest.map(|(id, _)| *id).is_some_and(|id| self.drop_oldest_of(id))
     }
@@ -360,6 +331,7 @@ impl Ledger {
 
     /// Forgets the sessions that have been closed for long. Call it every few seconds.
     pub fn expire(&mut self, now: Duration) {
+        self.check_invariants();
         let mut closed = Vec::new();
         for (id, session) in &mut self.sessions {
             if let State::Closed { rank, deadline } = &mut session.state {
@@ -381,6 +353,18 @@ impl Ledger {
             self.needs_commit |= self.is_sweep_due && self.slots.has_stale();
             self.is_sweep_due = true;
         }
+    }
+
+    fn check_invariants(&self) {
+        let sessions = || self.sessions.values();
+        invariant!(
+            sessions().map(|session| session.pending.len()).sum::<usize>() == self.pending_bytes,
+            "each pending receipt is charged once"
+        );
+        invariant!(
+            sessions().flat_map(|it| &it.stored).all(|it| !self.slots.value(it.slot).is_empty()),
+            "a slot keeps its value while a session has receipts in it"
+        );
     }
 
     /// Drops a session and its receipts, which leaves the outcomes of its writes unknown.
@@ -412,6 +396,10 @@ impl Ledger {
     /// Returns what the batch that is being sealed must store.
     pub fn seal(&mut self) -> Vec<SlotChange> {
         let mut changes = Vec::from_iter(self.store_pending());
+        invariant!(
+            self.sessions.values().all(|session| session.pending.is_empty()),
+            "a batch takes the receipts of all its writes with it"
+        );
         if mem::take(&mut self.is_sweep_due) {
             self.slots.sweep(&mut changes);
         }
@@ -463,31 +451,4 @@ impl Ledger {
         }
         list.freeze()
     }
-}
-
-/// Returns the stored sessions, and how many of them use each slot after the first.
-fn decode(list: &[u8], batches: &[Bytes]) -> Option<(BTreeMap<SessionId, Session>, Vec<usize>)> {
-    let mut sessions = BTreeMap::new();
-    for (id, complete_from) in entries(list.strip_prefix(&[FORMAT])?)? {
-        let complete_from = u64::from_be_bytes(complete_from.try_into().ok()?);
-        let session = Session::new(State::closed(sessions.len()), complete_from);
-        sessions.insert(SessionId(id), session);
-    }
-    let mut n_users = Vec::with_capacity(batches.len());
-    for (slot, batch) in (1..).zip(batches) {
-        let mut n_sessions = 0;
-        for (id, receipts) in entries(batch)? {
-            let end = entries(receipts)?.iter().map(|(number, _)| *number).max()?.checked_add(1)?;
-            if let Some(session) = sessions.get_mut(&SessionId(id)) {
-                session.stored.push_back(Stored { slot, end, batch: 0 });
-                n_sessions += 1;
-            }
-        }
-        n_users.push(n_sessions);
-    }
-    // The oldest receipts are dropped first.
-    for session in sessions.values_mut() {
-        session.stored.make_contiguous().sort_unstable_by_key(|stored| stored.end);
-    }
-    Some((sessions, n_users))
 }

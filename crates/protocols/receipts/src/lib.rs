@@ -6,7 +6,7 @@
 //! sends [`Settle`] to the shard's current leader, which closes the session and returns the
 //! receipts. A request without a receipt has had no effect, and never will.
 //!
-//! A shard keeps a [`Ledger`]. A router keeps a [`Session`] for each connection, whose
+//! A shard keeps a [`ReceiptLedger`]. A router keeps a [`RouterSession`] for each connection, whose
 //! [`Acknowledgement`]s let the shard delete receipts. The ledger also holds the *journal* of
 //! recently published messages (ADR 63).
 
@@ -18,9 +18,9 @@ mod messages;
 mod session;
 mod slots;
 
-pub use ledger::{Effect, Ledger, MAX_REPLY_BYTES};
+pub use ledger::{Effect, MAX_REPLY_BYTES, ReceiptLedger};
 pub use messages::{Acknowledgement, Fate, SessionId, Settle, Settlement};
-pub use session::Session;
+pub use session::RouterSession;
 pub use slots::{SlotChange, Slots};
 
 #[cfg(test)]

@@ -90,8 +90,8 @@ impl Settlement {
     /// Stands in for a shard that does not answer.
     pub const UNKNOWN: Self = Self { complete_from: u64::MAX, replies: BTreeMap::new() };
 
-    /// Parses the result of [`Ledger::settle`](crate::Ledger::settle). Returns `None` if it is
-    /// malformed.
+    /// Parses the result of [`ReceiptLedger::settle`](crate::ReceiptLedger::settle). Returns `None`
+    /// if it is malformed.
     pub fn decode(encoded: &[u8]) -> Option<Self> {
         let (complete_from, receipts) = encoded.split_first_chunk()?;
         let receipts = entries(receipts)?.into_iter();

@@ -4,14 +4,14 @@ use crate::messages::{Acknowledgement, SessionId};
 
 /// The session of one connection. It is open from its first acknowledgement on.
 #[derive(Clone, Copy, Debug)]
-pub struct Session {
+pub struct RouterSession {
     id: SessionId,
     is_open: bool,
     /// The number after that of the last acknowledgement, if that has covered all earlier requests.
     idle_at: Option<u64>,
 }
 
-impl Session {
+impl RouterSession {
     /// Creates a session that is not open yet. `id` must be random.
     pub const fn new(id: SessionId) -> Self {
         Self { id, is_open: false, idle_at: None }

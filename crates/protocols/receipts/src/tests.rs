@@ -16,14 +16,14 @@ const ID: SessionId = SessionId(7);
 
 /// A ledger and the slots that it has committed.
 struct Shard {
-    ledger: Ledger,
+    ledger: ReceiptLedger,
     disk: BTreeMap<usize, Bytes>,
 }
 
 impl Shard {
     /// Opens the sessions `0..=7`, each on the connection with its number.
     fn new() -> Self {
-        let mut shard = Self { ledger: Ledger::load(&[]), disk: BTreeMap::new() };
+        let mut shard = Self { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
         for id in 0..=ID.0 {
             assert!(shard.ledger.open(SessionId(id), id));
             shard.ledger.resume(SessionId(id), 0);
@@ -52,7 +52,7 @@ impl Shard {
     }
 
     fn fail_over(&mut self) {
-        self.ledger = Ledger::load(&Vec::from_iter(self.disk.values().cloned()));
+        self.ledger = ReceiptLedger::load(&Vec::from_iter(self.disk.values().cloned()));
     }
 
     fn fate(&mut self, session: SessionId, number: u64) -> Fate {
@@ -215,7 +215,7 @@ fn format_1_is_read_and_written() {
     let sessions = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x08\0\0\0\0\0\0\0\x02";
     let batch = b"\0\0\0\0\0\0\0\x07\0\0\0\x10\0\0\0\0\0\0\0\x03\0\0\0\x04:3\r\n";
     let disk = BTreeMap::from([(0, Bytes::from_static(sessions)), (1, Bytes::from_static(batch))]);
-    let mut shard = Shard { ledger: Ledger::load(&[]), disk: BTreeMap::new() };
+    let mut shard = Shard { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
     shard.ledger.open(ID, 1);
     shard.ledger.resume(ID, 2);
     shard.write(3);
@@ -231,7 +231,7 @@ fn format_1_is_read_and_written() {
 
 #[test]
 fn a_router_acknowledges_until_everything_is_covered() {
-    let mut session = Session::new(ID);
+    let mut session = RouterSession::new(ID);
     assert_eq!(session.id(), None);
     let first = Acknowledgement { awaits_commit: true, ..session.acknowledge(1, 1).unwrap() };
     assert_eq!(Acknowledgement::parse(&first.command()), Some(first));

@@ -7,7 +7,7 @@
 //! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
 //! | `@J` after those three, of which `T` may then be empty | `has_documents` |
 //! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
-//! | A [`mark`] in each script and pub/sub command | `databases` |
+//! | An [annotation](annotate) in each script and pub/sub command | `databases` |
 
 use resp::Command;
 use resp::commands::{Id, Kind, lookup};
@@ -18,9 +18,9 @@ use crate::{Header, RequestContext, exec, parse_exec, parse_number};
 
 /// How many arguments a wrapper adds.
 const WRAPPER_ARGUMENTS: usize = 2;
-/// The position of a mark that follows the message of a PUBLISH or SPUBLISH.
+/// The position of an annotation that follows the message of a PUBLISH or SPUBLISH.
 const AFTER_MESSAGE: usize = 3;
-/// Ends the mark of a user with private channels.
+/// Ends the annotation of a user with private channels.
 const PRIVATE_CHANNELS: &str = "P";
 
 /// A request that has been translated.
@@ -28,7 +28,7 @@ const PRIVATE_CHANNELS: &str = "P";
 pub struct Translated {
     /// Its context.
     pub header: Header,
-    /// The command without wrappers and marks.
+    /// The command without wrappers and annotations.
     pub command: Command,
     /// The positions of the arguments that [`crate::digests::restore`] needs.
     pub scripts: Vec<usize>,
@@ -52,7 +52,7 @@ pub fn decode(command: &Command) -> Option<Translated> {
             *position = position.checked_sub(WRAPPER_ARGUMENTS)?;
         }
     }
-    let databases = unmark_request(&mut request.command);
+    let databases = strip_request(&mut request.command);
     request.header.context.databases = databases;
     (is_wrapped || databases.is_some()).then_some(request)
 }
@@ -88,12 +88,12 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     is_allowed.then_some((header, command))
 }
 
-fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {
+fn strip_request(request: &mut Command) -> Option<OwnDatabases> {
     if !request.name_is("RINGKV.EXEC") {
-        return unmark(std::slice::from_mut(request));
+        return strip_annotations(std::slice::from_mut(request));
     }
     let mut transaction = parse_exec(request)?;
-    let databases = unmark(&mut transaction.commands)?;
+    let databases = strip_annotations(&mut transaction.commands)?;
     *request = exec(&transaction);
     Some(databases)
 }
@@ -102,25 +102,26 @@ fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {
 /// subcommand of PUBSUB. A message to a private channel gets them as a further argument, which
 /// routers accept from no client. Returns `None` if the command can be sent as it is.
 ///
-/// A mark that the client has sent gets a second one, which makes the argument invalid. Before
-/// cluster version 0.6, the steps of a transaction and forwarded requests carry marks too.
-pub fn mark(command: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
-    let position = mark_position(command)?;
+/// An annotation that the client has sent gets a second one, which makes the argument invalid.
+/// Before cluster version 0.6, the steps of a transaction and forwarded requests carry annotations
+/// too.
+pub fn annotate(command: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
+    let position = annotation_position(command)?;
     if position == AFTER_MESSAGE {
-        let mark = mark_of(databases.filter(|own| own.has_private_channels)?);
-        return Some(Command::new(&Vec::from_iter(command.args().chain([mark.as_bytes()]))));
+        let annotation = annotation_of(databases.filter(|own| own.has_private_channels)?);
+        return Some(Command::new(&Vec::from_iter(command.args().chain([annotation.as_bytes()]))));
     }
     let word = command.arg(position)?;
-    let databases = databases.or_else(|| split_mark(word).map(|(_, forged)| forged))?;
-    Some(replace(command, position, &[word, mark_of(databases).as_bytes()].concat()))
+    let databases = databases.or_else(|| split_annotation(word).map(|(_, forged)| forged))?;
+    Some(replace(command, position, &[word, annotation_of(databases).as_bytes()].concat()))
 }
 
-/// Removes the valid marks from the commands of one request, and returns their databases.
-pub fn unmark(commands: &mut [Command]) -> Option<OwnDatabases> {
+/// Removes the valid annotations from the commands of one request, and returns their databases.
+pub fn strip_annotations(commands: &mut [Command]) -> Option<OwnDatabases> {
     let mut confined_to = None;
     for command in commands {
-        if let Some(position) = mark_position(command)
-            && let Some((word, databases)) = command.arg(position).and_then(split_mark)
+        if let Some(position) = annotation_position(command)
+            && let Some((word, databases)) = command.arg(position).and_then(split_annotation)
         {
             *command = if position == AFTER_MESSAGE {
                 Command::new(&Vec::from_iter(command.args().take(position)))
@@ -133,7 +134,7 @@ pub fn unmark(commands: &mut [Command]) -> Option<OwnDatabases> {
     confined_to
 }
 
-fn mark_position(command: &Command) -> Option<usize> {
+fn annotation_position(command: &Command) -> Option<usize> {
     let spec = lookup(command.name())?;
     match spec.id {
         Id::PubSub => Some(1),
@@ -142,16 +143,16 @@ fn mark_position(command: &Command) -> Option<usize> {
     }
 }
 
-fn mark_of(OwnDatabases { set, has_private_channels }: OwnDatabases) -> String {
+fn annotation_of(OwnDatabases { set, has_private_channels }: OwnDatabases) -> String {
     let suffix = if has_private_channels { PRIVATE_CHANNELS } else { "" };
     format!("@{set}{suffix}")
 }
 
-fn split_mark(word: &[u8]) -> Option<(&[u8], OwnDatabases)> {
+fn split_annotation(word: &[u8]) -> Option<(&[u8], OwnDatabases)> {
     let mut parts = word.splitn(2, |byte| *byte == b'@');
-    let (word, mark) = parts.next().zip(parts.next())?;
-    let private = mark.strip_suffix(PRIVATE_CHANNELS.as_bytes());
-    let set = DatabaseSet::parse(private.unwrap_or(mark)).filter(|set| !set.is_empty())?;
+    let (word, annotation) = parts.next().zip(parts.next())?;
+    let private = annotation.strip_suffix(PRIVATE_CHANNELS.as_bytes());
+    let set = DatabaseSet::parse(private.unwrap_or(annotation)).filter(|set| !set.is_empty())?;
     Some((word, OwnDatabases { set, has_private_channels: private.is_some() }))
 }
 

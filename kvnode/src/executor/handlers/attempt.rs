@@ -1,6 +1,6 @@
 //! Shell. Executes one attempt at a blocking command.
 
-use commands::{Growth, Session};
+use commands::{Growth, ShardSession};
 use resp::Command;
 use resp::commands::{Id, lookup};
 use resp::redis::Blocking;
@@ -20,7 +20,7 @@ impl Executor {
     /// Runs RINGKV.ATTEMPT.
     pub(super) fn attempt(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {

@@ -1,7 +1,7 @@
 //! Shell. Votes for the writes that a router has computed, and keeps the receipts of forwarded
 //! requests (ADR 62 and 81).
 
-use commands::{Growth, Session};
+use commands::{Growth, ShardSession};
 use receipts::{SessionId, Settle};
 use resp::redis::Reply;
 use ring::{Feature, Point};
@@ -20,7 +20,7 @@ impl Executor {
     /// Runs the step VOTE. Like PREPARE, it waits for an fsync under any durability.
     pub(super) fn run_ballot(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         id: TransactionId,
         ballot: Ballot,
     ) -> Result<CommandOutcome, NotRun> {
@@ -56,7 +56,7 @@ impl Executor {
     }
 
     /// This shard's session in a roster, if it is that of the connection.
-    pub(super) fn own_session(&self, session: &Session, roster: &Roster) -> Option<u64> {
+    pub(super) fn own_session(&self, session: &ShardSession, roster: &Roster) -> Option<u64> {
         let incarnation = self.identity.shard.incarnation.0;
         let own = roster.members.iter().find(|member| member.incarnation == incarnation)?;
         (session.receipts == Some(SessionId(own.session)))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use commands::Session;
+use commands::ShardSession;
 use resp::Command;
 use ring::{Feature, RangeSet, RingRange};
 use router_protocol::RangeRefusal;
@@ -102,7 +102,7 @@ impl Executor {
     /// released, so the snapshot contains them.
     pub(super) fn take_snapshot(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         id: TransactionId,
         ticket: Ticket,
         at_ms: u64,

@@ -1,6 +1,6 @@
 //! Shell. Restores the requests in which a router has replaced scripts with their digests.
 
-use commands::Session;
+use commands::ShardSession;
 use resp::Command;
 use ring::Point;
 use router_protocol::{RangeRefusal, digests};
@@ -32,7 +32,7 @@ impl Executor {
 
 /// Refuses a request that was routed by `point`, and whose scripts were not restored.
 #[cold]
-pub(super) fn refuse(session: &mut Session, point: Point) -> CommandOutcome {
+pub(super) fn refuse(session: &mut ShardSession, point: Point) -> CommandOutcome {
     session.block(point.slot());
     error_reply(RangeRefusal::MissingScript(point.slot()).text_for_router())
 }

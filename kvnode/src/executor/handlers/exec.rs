@@ -1,7 +1,7 @@
 //! Shell. WATCH and EXEC. A transaction's commands run without interleaving and commit in one
 //! batch, unless a watched key has changed.
 
-use commands::{Growth, Session};
+use commands::{Growth, ShardSession};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
@@ -24,7 +24,7 @@ impl Executor {
     /// Runs WATCH for a direct client by storing the keys' versions in its session.
     pub(super) fn watch(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,
@@ -43,7 +43,7 @@ impl Executor {
     /// Runs RINGKV.EXEC. If any of its commands cannot run, none is applied.
     pub(super) fn exec(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
@@ -96,7 +96,7 @@ impl Executor {
 
     fn run_unless_changed(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         watched: &[(RecordKey, i64)],
         queued: &[Queued<'_>],

@@ -1,6 +1,6 @@
 //! Shell. Flushes ranges in one step, by recording a version up to which their keys are gone.
 
-use commands::Session;
+use commands::ShardSession;
 use planted::Bug;
 use resp::redis::DATABASES;
 use ring::RangeSet;
@@ -16,7 +16,7 @@ impl Executor {
     /// From cluster version 0.6, only the scripts are flushed in this way.
     pub(super) fn flush(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         scope: Scope,
         ranges: &RangeSet,
     ) -> Result<BatchNo, NotRun> {

@@ -1,6 +1,6 @@
 //! Shell. Access control and the RINGKV.HELLO handshake by which routers authenticate.
 
-use commands::{CommandError, Session};
+use commands::{CommandError, ShardSession};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::Reply;
@@ -28,7 +28,7 @@ impl Executor {
     /// Runs RINGKV.HELLO: checks the router's token, and that it has reached the intended shard.
     pub(super) fn hello(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         command: &Command,
     ) -> Result<Reply, CommandError> {
         let Identity { cluster, shard } = &self.identity;

@@ -1,6 +1,6 @@
 //! Shell. Dispatches the internal commands that routers send.
 
-use commands::{Chunk, Session};
+use commands::{Chunk, ShardSession};
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::Reply;
@@ -15,7 +15,7 @@ use crate::executor::{CommandOutcome, Executor, NotRun};
 impl Executor {
     pub(super) fn run_internal(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         invocation: Invocation,
         command: &Command,
         id: Id,

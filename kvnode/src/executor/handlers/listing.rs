@@ -2,7 +2,7 @@
 //! colocated database. For any other, and outside scripts, it lists its own ranges for the router.
 
 use bytes::Bytes;
-use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
+use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, ShardSession};
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{
@@ -144,7 +144,7 @@ impl Executor {
     /// Runs a router's LIST step. Also returns the batch that the response depends on.
     pub(super) fn list_ranges(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         List { filter, ranges, max_keys }: List,
     ) -> Result<(Listed, BatchNo), NotRun> {
         let hash = self.range_table.key_hash(filter.database);
@@ -164,7 +164,7 @@ impl Executor {
     /// Runs RINGKV.LIST.
     pub(super) fn list(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         Invocation { context: RequestContext { database, .. }, prefetch, .. }: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
@@ -178,7 +178,7 @@ impl Executor {
 
     fn visit_ranges(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         database: u8,
         request: &ListRequest,
         kind: ChunkKind,

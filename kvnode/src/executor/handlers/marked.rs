@@ -1,6 +1,6 @@
 //! Shell. Executes a read that proves without locks that its keys have not changed (ADR 70).
 
-use commands::Session;
+use commands::ShardSession;
 use planted::Bug;
 use resp::Command;
 use resp::commands::CommandSpec;
@@ -21,7 +21,7 @@ impl Executor {
     pub(super) fn run_marked(
         &mut self,
         keys: &mut Vec<RecordKey>,
-        session: &Session,
+        session: &ShardSession,
         invocation: Invocation,
         command: &Command,
         spec: &CommandSpec,

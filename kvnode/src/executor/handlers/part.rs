@@ -7,7 +7,7 @@ mod replies;
 
 use std::time::Duration;
 
-use commands::{CommandError, Growth, Session};
+use commands::{CommandError, Growth, ShardSession};
 use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
@@ -84,7 +84,7 @@ impl Executor {
     /// Runs the step RUN.
     pub(super) fn run_part(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         id: TransactionId,
         part: Part,
@@ -118,7 +118,7 @@ impl Executor {
 
     fn try_vote(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         id: TransactionId,
         part: Part,

@@ -1,7 +1,7 @@
 //! Shell. Runs one chunk of a cluster-wide command: bounded work within a single served range.
 
 use bytes::Bytes;
-use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
+use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, ShardSession};
 use resp::redis::SCRIPT_DATABASE;
 use ring::{Point, RingRange};
 use store::{BatchNo, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError};
@@ -41,7 +41,7 @@ impl Executor {
     /// Runs the part of a chunk that lies in the served range containing its start.
     pub(super) fn try_chunk(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         database: u8,
         chunk: &Chunk,
     ) -> Result<ChunkResult, NotRun> {

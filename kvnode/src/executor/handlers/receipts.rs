@@ -1,7 +1,7 @@
 //! Shell. Gives the writes of routers their receipts, and runs the commands that open and settle
 //! sessions (ADR 62). The `receipts` crate keeps them.
 
-use commands::Session;
+use commands::ShardSession;
 use planted::Bug;
 use receipts::{Acknowledgement, Effect, SessionId, Settle};
 use resp::Command;
@@ -28,7 +28,7 @@ impl Executor {
     #[inline]
     pub(super) fn start_recording(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         spec: &CommandSpec,
     ) -> Result<Option<Recording>, CommandOutcome> {
         let may_write = spec.kind != Kind::Read && spec.id != Id::RingkvSession;
@@ -41,7 +41,7 @@ impl Executor {
 
     /// Stores a request's reply with its writes. No batch may have been sealed since the last one.
     #[inline]
-    pub(super) fn record(&mut self, recording: Recording, session: &Session, reply: &Reply) {
+    pub(super) fn record(&mut self, recording: Recording, session: &ShardSession, reply: &Reply) {
         let writer = &mut self.data.writer;
         if planted::is(Bug::ReceiptInLaterBatch) {
             writer.seal(BlockingLimit::None);
@@ -55,7 +55,7 @@ impl Executor {
     /// Runs RINGKV.SESSION. It is never held, because it changes no key.
     pub(super) fn acknowledge(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
         let parsed = Acknowledgement::parse(command).filter(|_| session.is_router);
@@ -84,7 +84,7 @@ impl Executor {
     /// Runs RINGKV.SETTLE. A deposed leader must not answer, as it may not know the session.
     pub(super) fn settle(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
         let settle = Settle::parse(command).filter(|_| session.is_router).ok_or(MALFORMED)?;

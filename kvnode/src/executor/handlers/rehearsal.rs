@@ -3,7 +3,7 @@
 //! A collection's pages or a script's keys become known only as the command runs. It is therefore
 //! *rehearsed*: it runs without waiting for the disk, and its writes and its reply are discarded.
 
-use commands::Session;
+use commands::ShardSession;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
@@ -59,7 +59,7 @@ impl Executor {
     /// no range is blocked, because an earlier RINGKV.RESUME would then unblock it too soon.
     pub(crate) fn overtake(
         &mut self,
-        session: &mut Session,
+        session: &mut ShardSession,
         command: &Command,
     ) -> Option<(Reply, BatchNo)> {
         self.wake_waiters();

@@ -8,7 +8,7 @@
 use commands::collection::{
     MAX_COPIED_BYTES, append_part, flatten, read_part, relocate, store_flat,
 };
-use commands::{CommandError, Entry, EventName, Growth, Keyspace as _, Session, notify};
+use commands::{CommandError, Entry, EventName, Growth, Keyspace as _, ShardSession, notify};
 use renaming::{Content, CurrentRecord, Effect, Intents, Part, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
@@ -33,7 +33,7 @@ const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 impl Executor {
     pub(super) fn rename(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         database: u8,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
@@ -121,7 +121,7 @@ impl Executor {
     /// Renames in one step if both keys are on this shard, and there is not too much to copy.
     fn rename_locally(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         database: u8,
         source: &RecordKey,
         target: &RecordKey,

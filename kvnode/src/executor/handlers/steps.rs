@@ -2,7 +2,7 @@
 //! decides what each step does.
 
 use bytes::{Bytes, BytesMut};
-use commands::{CommandError, Growth, Session};
+use commands::{CommandError, Growth, ShardSession};
 use planted::Bug;
 use resp::commands::{Id, lookup};
 use resp::redis::{KeyEvent, Reply};
@@ -33,7 +33,7 @@ impl Executor {
     /// Runs RINGKV.TXN. Steps have no order among each other, so a refusal blocks no range.
     pub(super) fn transaction_step(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
@@ -50,7 +50,7 @@ impl Executor {
 
     fn try_step(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
@@ -76,7 +76,7 @@ impl Executor {
     /// Runs a step of an attempt. If it is a commit, it stores the `receipts`.
     pub(super) fn run_step(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         id: TransactionId,
         request: Request,
@@ -179,7 +179,7 @@ impl Executor {
 
     fn lock(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         id: TransactionId,
         lock: &Lock,

@@ -1,7 +1,7 @@
 //! Shell. Executes the steps of units (ADR 81). Those that end a unit never wait for memory, space
 //! or a barrier, because those may be waiting for them.
 
-use commands::Session;
+use commands::ShardSession;
 use planted::Bug;
 use receipts::SessionId;
 use resp::redis::Reply;
@@ -17,7 +17,7 @@ use crate::executor::{CommandOutcome, Executor, NotRun};
 impl Executor {
     pub(super) fn unit_step(
         &mut self,
-        session: &Session,
+        session: &ShardSession,
         prefetch: Prefetch,
         id: TransactionId,
         step: Step,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use commands::Session;
+use commands::ShardSession;
 use resp::Command;
 use resp::redis::Reply;
 use router_protocol::overtaking;
@@ -58,7 +58,7 @@ impl Connection {
     pub(super) fn push_durable_reply(&mut self, reply: Reply, batch: BatchNo) {
         let durable = self.thread.executor.borrow().durable_watch();
         let Some(durable) = durable else { return self.push_reply(reply, batch) };
-        let Session { numbers_replies, receipts, header, request_number, .. } = self.session;
+        let ShardSession { numbers_replies, receipts, header, request_number, .. } = self.session;
         // Only steps are passed. They have no order, and share their connection with other writes.
         if !numbers_replies || receipts.is_none() || header.is_some() {
             self.number_reply(0);

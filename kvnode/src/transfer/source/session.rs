@@ -33,7 +33,7 @@ const CAPTURE_BATCH_BYTES: usize = 1 << 20;
 /// The memory of a scan that resumes while its ranges are frozen. A larger record is sent alone.
 const FROZEN_SCAN_BYTES: usize = 1 << 20;
 
-struct Session {
+struct SourceSession {
     link: Link,
     last_frame_at: Instant,
     window: Window,
@@ -56,7 +56,7 @@ struct Stream {
     done_at: Option<Instant>,
 }
 
-impl Session {
+impl SourceSession {
     fn send(&self, frame: &ToTarget) {
         self.link.send(frame.encode());
     }
@@ -127,7 +127,7 @@ impl Driver {
         let context = Arc::clone(&self.context);
         let link = self.connect().await?;
         let now = Instant::now();
-        let mut session = Session {
+        let mut session = SourceSession {
             link,
             last_frame_at: now,
             window: Window::new(context.limits.window_bytes),
@@ -149,7 +149,7 @@ impl Driver {
 
     async fn exchange_frames(
         &mut self,
-        session: &mut Session,
+        session: &mut SourceSession,
         address: Option<String>,
     ) -> anyhow::Result<()> {
         let context = Arc::clone(&self.context);
@@ -204,7 +204,7 @@ impl Driver {
     }
 
     /// Sends the frames that the effects call for.
-    fn send_effects(&mut self, session: &mut Session, effects: &[SourceEffect]) {
+    fn send_effects(&mut self, session: &mut SourceSession, effects: &[SourceEffect]) {
         for effect in effects {
             match effect {
                 SourceEffect::SendGiven => session.send(&ToTarget::Given),
@@ -220,7 +220,11 @@ impl Driver {
         }
     }
 
-    async fn handle_frame(&mut self, session: &mut Session, frame: ToSource) -> anyhow::Result<()> {
+    async fn handle_frame(
+        &mut self,
+        session: &mut SourceSession,
+        frame: ToSource,
+    ) -> anyhow::Result<()> {
         let event = match frame {
             ToSource::Confirm { received_bytes, moved, .. } => {
                 session.window.confirm(received_bytes);
@@ -252,7 +256,11 @@ impl Driver {
     }
 
     /// Starts streaming from the target's cursor, or requests a decision if one is pending.
-    async fn start_stream(&mut self, session: &mut Session, from: Cursor) -> anyhow::Result<()> {
+    async fn start_stream(
+        &mut self,
+        session: &mut SourceSession,
+        from: Cursor,
+    ) -> anyhow::Result<()> {
         let context = Arc::clone(&self.context);
         let base = match (self.state, &mut self.capture) {
             (SourceState::Copying, Some(capture)) => capture.base().await,
@@ -292,7 +300,7 @@ impl Driver {
     }
 
     /// Sends as many durable captured writes as the window allows, if they are due.
-    fn send_captured(&self, session: &mut Session) {
+    fn send_captured(&self, session: &mut SourceSession) {
         let (Some(capture), SourceState::Copying) = (&self.capture, self.state) else { return };
         let queue = capture.queue();
         if session.should_send_captured(queue.len_bytes()) {
@@ -302,12 +310,17 @@ impl Driver {
 
     /// Sends one frame of durable captured writes, if there are any and the window has room.
     /// Returns whether a frame was sent.
-    fn send_durable(&self, session: &mut Session, queue: &CaptureQueue) -> bool {
+    fn send_durable(&self, session: &mut SourceSession, queue: &CaptureQueue) -> bool {
         session.window.has_room_for_captured(session.is_scanning())
             && self.send_drained(session, queue, self.context.store.durable())
     }
 
-    fn send_drained(&self, session: &mut Session, queue: &CaptureQueue, up_to: BatchNo) -> bool {
+    fn send_drained(
+        &self,
+        session: &mut SourceSession,
+        queue: &CaptureQueue,
+        up_to: BatchNo,
+    ) -> bool {
         let frame = capture::next_frame(queue, up_to, self.context.limits.chunk_bytes);
         let Some((records, last)) = frame else { return false };
         let n_bytes = session.send_records(records, self.context.captured.charge(0));
@@ -326,7 +339,7 @@ impl Driver {
 
     async fn send_chunk(
         &mut self,
-        session: &mut Session,
+        session: &mut SourceSession,
         chunk: Option<anyhow::Result<Chunk>>,
     ) -> anyhow::Result<()> {
         let chunk = chunk.context("the scan ended early")??;
@@ -349,7 +362,7 @@ impl Driver {
         Ok(())
     }
 
-    fn may_freeze(&self, session: &Session) -> bool {
+    fn may_freeze(&self, session: &SourceSession) -> bool {
         let (Some(stream), Some(capture)) = (&session.stream, &self.capture) else { return false };
         if self.state != SourceState::Copying || self.context.drain.is_draining() {
             return false;
@@ -365,7 +378,7 @@ impl Driver {
     }
 
     /// Freezes the ranges and ends the stream. Writes wait from here until the target decides.
-    async fn freeze(&mut self, session: &mut Session) -> anyhow::Result<()> {
+    async fn freeze(&mut self, session: &mut SourceSession) -> anyhow::Result<()> {
         let outcome = self.persist_freeze(session).await?;
         let outcome = self.apply_outcome(SourceEvent::CaughtUp, outcome).await;
         self.frozen_batch = outcome.batch;
@@ -379,7 +392,10 @@ impl Driver {
 
     /// Persists the freeze. Writes continue meanwhile and are streamed immediately, to minimize
     /// what remains to be sent during the pause.
-    async fn persist_freeze(&self, session: &mut Session) -> Result<SourceOutcome, ChangeError> {
+    async fn persist_freeze(
+        &self,
+        session: &mut SourceSession,
+    ) -> Result<SourceOutcome, ChangeError> {
         let store = &self.context.store;
         let mut recording = std::pin::pin!(self.persist_event(SourceEvent::CaughtUp));
         let mut durable = store.durable_watch();
@@ -398,7 +414,7 @@ impl Driver {
     }
 
     /// Ends the stream, once everything that preceded the freeze is durable.
-    async fn send_end(&mut self, session: &mut Session) -> anyhow::Result<()> {
+    async fn send_end(&mut self, session: &mut SourceSession) -> anyhow::Result<()> {
         let store = self.context.store.clone();
         let flushes = store_work::run(move || store.flushes()).await?.restrict(&self.terms.ranges);
         let watermark = self.context.clock.last_version();
@@ -413,7 +429,7 @@ impl Driver {
         Ok(())
     }
 
-    async fn tick(&mut self, session: &mut Session) -> anyhow::Result<()> {
+    async fn tick(&mut self, session: &mut SourceSession) -> anyhow::Result<()> {
         let limits = self.context.limits;
         if session.last_frame_at.elapsed() > limits.silence_limit {
             return Err(anyhow!("the target stopped responding"));

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observed::{NodeHealth, ObservedNode, ReplacementCause, ZONE};
 use crate::replicas::scheduling::{feasible_nodes, selects};
-use crate::view::View;
+use crate::view::ClusterView;
 
 type Nodes<'a> = Vec<(&'a String, &'a ObservedNode)>;
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// Returns positive evidence that a pod cannot reach its volume. A pod that merely fails to
     /// start is not evidence, whatever the scheduler or the kubelet reports.
     pub(super) fn volume_loss(&self, pod_name: &str) -> Option<ReplacementCause> {

@@ -8,7 +8,7 @@ use crate::observed::{
     KeepReason, NodeHealth, ObservedNode, ObservedVolume, ReplacementCause, ZONE,
 };
 use crate::replicas::scheduling::{feasible_nodes, selects};
-use crate::view::View;
+use crate::view::ClusterView;
 
 /// The time within which Kubernetes marks all nodes that have failed or returned together. Each has
 /// its own heartbeat, every 10 seconds, and their controller looks every 5.
@@ -40,7 +40,7 @@ impl Zones {
     /// Returns the pods whose volume must be kept for the sake of its zone. `now` is monotonic.
     pub(super) fn observe(
         &mut self,
-        view: &View<'_>,
+        view: &ClusterView<'_>,
         now: Duration,
     ) -> BTreeMap<String, KeepReason> {
         let (mut before, mut kept) = (std::mem::take(&mut self.0), BTreeMap::new());
@@ -66,7 +66,7 @@ impl Zones {
     }
 }
 
-impl View<'_> {
+impl ClusterView<'_> {
     /// The zone of the node that uses a pod's volume or, without one, of all that could. During an
     /// outage, the pod may be gone or unscheduled.
     fn zone_of_volume(&self, pod_name: &str) -> Option<String> {

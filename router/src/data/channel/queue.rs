@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use receipts::{Session, SessionId};
+use receipts::{RouterSession, SessionId};
 use ring::{Point, RingRange};
 use router_protocol::Header;
 use router_protocol::execution::ExecutionTime;
@@ -76,7 +76,7 @@ pub(crate) struct Queue<T> {
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     has_received_bye: bool,
     /// `None` while disconnected, and on a connection that carries no writes.
-    session: Option<Session>,
+    session: Option<RouterSession>,
     /// The number of the request that has opened the session, or `NEVER`.
     opening: u64,
 }
@@ -100,9 +100,14 @@ impl<T> Queue<T> {
     }
 
     /// Numbers the queued requests as the shard will, on a connection that has had `n_requests`.
-    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Option<Session>, now: Instant) {
+    pub(crate) fn on_connected(
+        &mut self,
+        n_requests: u64,
+        session: Option<RouterSession>,
+        now: Instant,
+    ) {
         self.session = session;
-        self.opening = session.and_then(Session::id).map_or(NEVER, |_| n_requests - 1);
+        self.opening = session.and_then(RouterSession::id).map_or(NEVER, |_| n_requests - 1);
         self.last_progress_at = now;
         self.n_queued = n_requests;
         for request in &mut self.pending {
@@ -353,7 +358,7 @@ impl<T> Queue<T> {
         LostRequests {
             sent,
             unsent,
-            session: old.session.and_then(Session::id),
+            session: old.session.and_then(RouterSession::id),
             silent_since: old.last_progress_at,
         }
     }

@@ -30,7 +30,7 @@ use super::candidacy::{may_yield, options};
 use super::cause::Cause;
 use super::commit::Commit;
 use super::job::{Job, is_obsolete};
-use super::link::{Fault, Link, StepKind};
+use super::link::{Fault, StepKind, StepLink};
 use super::memory::{self, Reservation};
 use super::routes::{Peer, Routes, empty_lock};
 use super::scheduler::{Batch, HolderId, PATIENCE};
@@ -171,7 +171,7 @@ impl<'a, 'batch> Attempt<'a, 'batch> {
     }
 
     /// Sends a step that changes no key, and waits for its response for a limited time.
-    async fn call(&self, link: &Rc<Link>, frame: Bytes) -> Result<Response, Fault> {
+    async fn call(&self, link: &Rc<StepLink>, frame: Bytes) -> Result<Response, Fault> {
         let answer = timeout(self.patience(), link.send(self.id, frame, StepKind::Other));
         let result = answer.await.map_err(|_| link.silence())?.result;
         result.map_err(|(Failure::Refused(fault) | Failure::Unknown(fault))| fault)

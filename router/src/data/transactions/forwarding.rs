@@ -21,7 +21,7 @@ mod settlement;
 
 pub(super) use directory::Directory;
 pub(super) use origin::{Calls, MAX_RUN_BYTES};
-pub(super) use relay::Relays;
+pub(super) use relay::RelayConnections;
 
 impl Transactions {
     /// Handles the messages of other workers, until dropped.

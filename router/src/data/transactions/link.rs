@@ -92,7 +92,7 @@ impl Step {
 }
 
 /// A connection that opens on first use, and reconnects until it is retired.
-pub(super) struct Link {
+pub(super) struct StepLink {
     channel: Channel<Step>,
     /// The steps that have been answered [`Response::Queued`], and await a wake-up.
     queued: RefCell<BTreeMap<TransactionId, Step>>,
@@ -103,7 +103,7 @@ pub(super) struct Link {
     commits: bool,
 }
 
-impl Link {
+impl StepLink {
     pub(super) fn new(
         shard: ShardInfo,
         cluster_id: Arc<str>,
@@ -290,7 +290,7 @@ impl Link {
     }
 }
 
-impl Owner<Step> for Link {
+impl Owner<Step> for StepLink {
     fn channel(&self) -> &Channel<Step> {
         &self.channel
     }

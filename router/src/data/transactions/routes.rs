@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use transactions::{Lock, LockMode, LockOptions, Priority, Request, TransactionId};
 
 use super::cause::Cause;
-use super::link::{Answer, Link, StepKind};
+use super::link::{Answer, StepKind, StepLink};
 use crate::data::thread::Thread;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::routing::wait_reason::WaitReason;
@@ -19,10 +19,10 @@ use crate::routing::wait_reason::WaitReason;
 /// disk have a link of their own.
 #[derive(Clone)]
 pub(super) struct Peer {
-    pub(super) locks: Rc<Link>,
-    pub(super) durable: Rc<Link>,
+    pub(super) locks: Rc<StepLink>,
+    pub(super) durable: Rc<StepLink>,
     /// For the scans of snapshots, which would delay the other steps.
-    pub(super) scans: Rc<Link>,
+    pub(super) scans: Rc<StepLink>,
 }
 
 impl PartialEq for Peer {
@@ -36,11 +36,11 @@ impl Peer {
         self.locks.shard()
     }
 
-    pub(super) fn links(&self) -> [&Rc<Link>; 3] {
+    pub(super) fn links(&self) -> [&Rc<StepLink>; 3] {
         [&self.locks, &self.durable, &self.scans]
     }
 
-    /// See [`Link::check`].
+    /// See [`StepLink::check`].
     pub(super) fn check(&self, patience: Duration, now: Instant) -> Result<(), Cause> {
         [&self.locks, &self.durable].into_iter().try_for_each(|link| link.check(patience, now))
     }
@@ -53,7 +53,7 @@ impl Peer {
         }
     }
 
-    /// See [`Link::send`].
+    /// See [`StepLink::send`].
     pub(super) fn send(
         &self,
         id: TransactionId,
@@ -96,7 +96,7 @@ impl Routes {
         let peer = |shard: &ShardInfo| {
             let known = self.peers.iter().find(|peer| is_same_cluster && peer.shard() == shard);
             let link = |commits| {
-                Link::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread), commits)
+                StepLink::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread), commits)
             };
             let new = || Peer { locks: link(false), durable: link(true), scans: link(false) };
             known.cloned().unwrap_or_else(new)

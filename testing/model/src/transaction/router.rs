@@ -1,5 +1,5 @@
 //! Pure. A router with one worker. As an origin, it forwards runs of one request. As a nominee, it
-//! keeps a real `Ledger`. Nominations are only hints, so any request may go to any router.
+//! keeps a real `RunLedger`. Nominations are only hints, so any request may go to any router.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -10,7 +10,7 @@ use planted::Bug;
 use ring::Point;
 use transactions::WorkerId;
 use transactions::forwarding::{
-    Action, Answer, Call, Executed, Ledger, MAX_SILENCE, Reaction, Run, RunId, Status,
+    Action, Answer, Call, Executed, MAX_SILENCE, Reaction, Run, RunId, RunLedger, Status,
 };
 
 use super::history::History;
@@ -51,7 +51,7 @@ pub(super) struct Router {
     pub(super) outbox: Vec<Letter>,
     /// The requests that need an attempt on this router.
     pub(super) queue: Vec<Transaction>,
-    ledger: Ledger,
+    ledger: RunLedger,
     last_number: u64,
     forwards: BTreeMap<u64, Forward>,
 }
@@ -64,7 +64,7 @@ impl Router {
             inbox: Vec::new(),
             outbox: Vec::new(),
             queue: Vec::new(),
-            ledger: Ledger::default(),
+            ledger: RunLedger::default(),
             last_number: 0,
             forwards: BTreeMap::new(),
         }

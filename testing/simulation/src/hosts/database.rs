@@ -33,14 +33,14 @@ pub(super) async fn wait_for_colocation(shared: &Shared) -> anyhow::Result<()> {
 }
 
 /// A connection that is reopened after a failure, to any router.
-pub(super) struct Session<'a> {
+pub(super) struct DatabaseClient<'a> {
     shared: &'a Shared,
     number: usize,
     database: u8,
     connection: Option<Connection>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> DatabaseClient<'a> {
     pub(super) const fn new(shared: &'a Shared, number: usize, database: u8) -> Self {
         Self { shared, number, database, connection: None }
     }

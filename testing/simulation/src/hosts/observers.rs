@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::below;
 use super::connection::Connection;
-use super::session::{Outcome, Session};
+use super::session::{Outcome, QueueClient};
 use crate::coverage::Situation;
 use crate::shared::{Observed, Shared};
 use crate::violation::{Invariant, require};
@@ -28,7 +28,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_AHEAD: u64 = 4;
 
 /// Writes one key after another, on its shard or in a transaction across shards.
-pub(super) async fn write(mut session: Session<'_>, shared: &Shared) -> anyhow::Result<()> {
+pub(super) async fn write(mut session: QueueClient<'_>, shared: &Shared) -> anyhow::Result<()> {
     let Observed { is_configured, next_key, acknowledged, .. } = &shared.observed;
     while shared.plan.has_observers && session.think().await {
         if !is_configured.get() {
@@ -56,7 +56,7 @@ async fn configure(shared: &Shared) -> anyhow::Result<Value> {
 }
 
 /// Subscribes again after each lost connection, and finally reads the keys of doubtful events.
-pub(super) async fn subscribe(mut session: Session<'_>, shared: &Shared) -> anyhow::Result<()> {
+pub(super) async fn subscribe(mut session: QueueClient<'_>, shared: &Shared) -> anyhow::Result<()> {
     let acknowledged = &shared.observed.acknowledged;
     let mut heard_of = BTreeSet::new();
     while shared.plan.has_observers && !is_over(shared) {

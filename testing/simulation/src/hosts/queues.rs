@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
-use super::session::{MAX_THINK_US, Outcome, Session, ids_of};
+use super::session::{MAX_THINK_US, Outcome, QueueClient, ids_of};
 use super::subscriber::{self, CHANNEL};
 use super::{below, observers};
 use crate::plan::QUEUES;
@@ -23,7 +23,7 @@ const OWN_LISTS: usize = 6;
 
 /// Runs the workload and the final reads. Fails if it finds a violation.
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
-    let session = || Session::new(shared, number);
+    let session = || QueueClient::new(shared, number);
     let work = async {
         tokio::try_join!(
             session().produce(),
@@ -48,7 +48,7 @@ struct OwnList {
     ids: Vec<u64>,
 }
 
-impl Session<'_> {
+impl QueueClient<'_> {
     async fn produce(mut self) -> anyhow::Result<()> {
         while self.think().await {
             // Producers are slower than consumers.

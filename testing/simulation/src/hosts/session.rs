@@ -23,13 +23,13 @@ pub(super) enum Outcome {
 }
 
 /// A connection that is reopened after a failure.
-pub(super) struct Session<'a> {
+pub(super) struct QueueClient<'a> {
     pub(super) shared: &'a Shared,
     number: usize,
     connection: Option<Connection>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> QueueClient<'a> {
     pub(super) const fn new(shared: &'a Shared, number: usize) -> Self {
         Self { shared, number, connection: None }
     }

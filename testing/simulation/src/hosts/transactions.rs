@@ -22,7 +22,7 @@ use crate::coverage::Situation;
 use crate::plan::Workload;
 use crate::shared::Shared;
 use crate::violation::require;
-use session::{RETRY_INTERVAL, Session, eval};
+use session::{PipelinedClient, RETRY_INTERVAL, eval};
 
 /// Maximum TTL of the keys that a client rescues.
 const MAX_TTL_MS: usize = 200;
@@ -55,16 +55,16 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     // These are plain commands, so they also show that no key has remained locked.
     match number {
         0 => {
-            logs::read_all(Session::new(shared, number)).await?;
+            logs::read_all(PipelinedClient::new(shared, number)).await?;
             recovery::count_situations(shared).await
         }
-        1 => read_groups(Session::new(shared, number)).await,
+        1 => read_groups(PipelinedClient::new(shared, number)).await,
         _ => Ok(()),
     }
 }
 
 async fn run_workload(shared: &Shared, number: usize) -> anyhow::Result<()> {
-    let session = || Session::new(shared, number);
+    let session = || PipelinedClient::new(shared, number);
     session().wait_for_cluster().await;
     tokio::try_join!(logs::run(session()), logs::run(session()), use_groups(session()), async {
         match number {
@@ -77,7 +77,7 @@ async fn run_workload(shared: &Shared, number: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn use_groups(mut session: Session<'_>) -> anyhow::Result<()> {
+async fn use_groups(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     let mut random = Random::new(next_u64());
     while session.think().await {
         let call = session.shared.history.borrow_mut().groups.call(&mut random);
@@ -92,7 +92,7 @@ async fn use_groups(mut session: Session<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn read_groups(mut session: Session<'_>) -> anyhow::Result<()> {
+async fn read_groups(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     let history = &session.shared.history;
     let n_keys = history.borrow().groups.n_keys();
     loop {
@@ -106,7 +106,7 @@ async fn read_groups(mut session: Session<'_>) -> anyhow::Result<()> {
 }
 
 /// Returns whether all calls are known to have run.
-async fn call_groups(session: &mut Session<'_>, calls: &[Call]) -> anyhow::Result<bool> {
+async fn call_groups(session: &mut PipelinedClient<'_>, calls: &[Call]) -> anyhow::Result<bool> {
     session.send(calls.iter().flat_map(|call| &call.requests)).await;
     let mut have_run = true;
     for call in calls {
@@ -117,7 +117,7 @@ async fn call_groups(session: &mut Session<'_>, calls: &[Call]) -> anyhow::Resul
 }
 
 /// Races transactions against expiry. Either both keys of a pair stay for good, or neither does.
-async fn rescue_keys(mut session: Session<'_>) -> anyhow::Result<()> {
+async fn rescue_keys(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     let mut attempts = Vec::new();
     while session.think().await {
         let keys = format!("3 lease-{0} holders-{0} receipt-{0}", attempts.len());

@@ -5,7 +5,9 @@
 use ring::DatabaseSet;
 
 use super::below;
-use super::database::{Session, colocated_databases, new_value, strings_of, wait_for_colocation};
+use super::database::{
+    DatabaseClient, colocated_databases, new_value, strings_of, wait_for_colocation,
+};
 use super::session::Outcome;
 use crate::collection::{Collection, Type, Words};
 use crate::coverage::Situation;
@@ -25,7 +27,7 @@ const DATABASE_STRIDE: u8 = 4;
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     let mut client = Client {
         shared,
-        session: Session::new(shared, number, 1 + u8::try_from(number)?),
+        session: DatabaseClient::new(shared, number, 1 + u8::try_from(number)?),
         values: Type::ALL.map(|kind| new_value(shared, kind)),
         uncertain: Vec::new(),
     };
@@ -34,7 +36,7 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
 
 struct Client<'a> {
     shared: &'a Shared,
-    session: Session<'a>,
+    session: DatabaseClient<'a>,
     values: [Collection; Type::ALL.len()],
     /// The values before and after each change whose outcome is unknown. Such a change may still
     /// take effect, so its keys are not written again.

@@ -17,7 +17,7 @@ const ROUTER_GENERATION: u64 = 1 << 63;
 
 /// The state at the start of a request.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct Savepoint {
     n_undos: usize,
     n_messages: usize,
     n_bytes: usize,
@@ -41,7 +41,7 @@ pub(super) struct Staging {
     messages: Vec<PubSubCommand>,
     /// Includes the undo log.
     n_bytes: usize,
-    request_start: Mark,
+    request_start: Savepoint,
     random: SplitMix64,
 }
 
@@ -52,19 +52,19 @@ impl Staging {
             undo_log: Vec::new(),
             messages: Vec::new(),
             n_bytes: 0,
-            request_start: Mark::default(),
+            request_start: Savepoint::default(),
             random,
         }
     }
 
     /// Starts the next request.
-    pub(super) const fn begin(&mut self) -> Mark {
-        self.request_start = self.mark();
+    pub(super) const fn begin(&mut self) -> Savepoint {
+        self.request_start = self.savepoint();
         self.request_start
     }
 
-    const fn mark(&self) -> Mark {
-        Mark {
+    const fn savepoint(&self) -> Savepoint {
+        Savepoint {
             n_undos: self.undo_log.len(),
             n_messages: self.messages.len(),
             n_bytes: self.n_bytes,
@@ -73,18 +73,18 @@ impl Staging {
 
     /// The current state, unless the request has written. The log cannot undo only some of a
     /// request's writes.
-    pub(super) fn mark_before_writes(&self) -> Option<Mark> {
-        (!self.request_has_written()).then(|| self.mark())
+    pub(super) fn savepoint_before_writes(&self) -> Option<Savepoint> {
+        (!self.request_has_written()).then(|| self.savepoint())
     }
 
     /// Undoes a request, and all later ones.
-    pub(super) fn roll_back(&mut self, start: Mark) {
+    pub(super) fn roll_back(&mut self, start: Savepoint) {
         self.undo_to(start);
         self.request_start = start;
     }
 
     /// Undoes all writes and messages since `start`, and stays in the current request.
-    pub(super) fn undo_to(&mut self, start: Mark) {
+    pub(super) fn undo_to(&mut self, start: Savepoint) {
         for (key, replaced) in self.undo_log.drain(start.n_undos..).rev() {
             match replaced {
                 Some(staged) => self.writes.insert(key, staged),

@@ -49,7 +49,7 @@ const MIN_GUESS_TIME: Duration = Duration::from_millis(100);
 const NO_VERSION: &str = "ERR a write across shards gets its version only when it commits; give \
     the keys of a transaction that uses versions the same hash tag";
 
-pub(super) struct View<'a> {
+pub(super) struct RequestView<'a> {
     request: &'a Request,
     supervisor: &'a Supervisor,
     /// The hash function of the selected database.
@@ -124,7 +124,7 @@ impl CommandState<'_> {
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> RequestView<'a> {
     pub(super) fn new(
         (request, supervisor): (&'a Request, &'a Supervisor),
         time: RunTime,
@@ -281,7 +281,7 @@ impl<'a> View<'a> {
     }
 }
 
-impl Backend for View<'_> {
+impl Backend for RequestView<'_> {
     fn context(&self) -> &RequestContext {
         self.request.context()
     }
@@ -353,7 +353,7 @@ impl Backend for View<'_> {
         let growth = call.growth(std::mem::take(&mut self.script_has_written));
         self.command = CommandState::new(call.spec.change(call.command), growth);
         let resolve_key = |name: &[u8]| Ok(RecordKey::of(hash, name));
-        let before_writes = self.staging.mark_before_writes();
+        let before_writes = self.staging.savepoint_before_writes();
         let run = |view: &mut Self| call.run(view, Some(&resolve_key), limits);
         let result = match call.searching_path() {
             Some(path) => {
@@ -370,8 +370,8 @@ impl Backend for View<'_> {
             }
             _ if let Some(refusal) = self.command.refusal => Err(match before_writes {
                 // Like Redis' OOM error, a script can catch this only before its first write.
-                Some(mark) => {
-                    self.staging.undo_to(mark);
+                Some(savepoint) => {
+                    self.staging.undo_to(savepoint);
                     CommandError::refused(refusal.to_owned())
                 }
                 None => CommandError::limit(refusal.to_owned()),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use invariant::invariant;
 use planted::Bug;
 use ring::Point;
 
@@ -39,7 +40,7 @@ pub enum Reaction {
     Ignore,
     /// Send this answer.
     Answer(Answer),
-    /// [Accept](Ledger::accept) or [refuse](Ledger::refuse) this new run.
+    /// [Accept](RunLedger::accept) or [refuse](RunLedger::refuse) this new run.
     Start(Run),
 }
 
@@ -77,13 +78,13 @@ impl Record {
 
 /// The runs of all origins. A [`Duration`] is a time on the nominee's monotonic clock.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct RunLedger {
     origins: BTreeMap<WorkerId, Origin>,
     records: BTreeMap<RunId, Record>,
     n_bytes: usize,
 }
 
-impl Ledger {
+impl RunLedger {
     /// The memory of the unfinished requests and the unacknowledged replies.
     pub const fn n_bytes(&self) -> usize {
         self.n_bytes
@@ -146,6 +147,10 @@ impl Ledger {
         nominations: Vec<Nomination>,
     ) {
         if let Some(record) = self.records.get_mut(&id) {
+            invariant!(
+                record.n_unfinished == 0 && record.n_bytes() == RECORD_BYTES,
+                "a run starts at most once"
+            );
             record.n_unfinished = n_requests;
             record.request_bytes = n_bytes;
             record.nominations = nominations;
@@ -218,6 +223,16 @@ impl Ledger {
 
     /// Forgets the origins that have been silent for the [`RETENTION`].
     pub fn expire(&mut self, now: Duration) {
+        invariant!(
+            self.records.values().map(Record::n_bytes).sum::<usize>() == self.n_bytes,
+            "each run is charged once"
+        );
+        invariant!(
+            self.records.keys().all(|id| {
+                self.origins.get(&id.origin).is_some_and(|origin| origin.floor <= id.number)
+            }),
+            "a run is remembered only while its origin may ask about it"
+        );
         for (origin, _) in self.origins.extract_if(.., |_, it| it.heard_at + RETENTION <= now) {
             let all = RunId { origin, number: 0 }..=RunId { origin, number: u64::MAX };
             for (_, record) in self.records.extract_if(all, |_, _| true) {

@@ -85,8 +85,8 @@ fn status(reaction: Reaction) -> Option<Status> {
 }
 
 /// A ledger with a run of two requests.
-fn running() -> Ledger {
-    let mut ledger = Ledger::default();
+fn running() -> RunLedger {
+    let mut ledger = RunLedger::default();
     assert_eq!(ledger.receive(RUN.origin, start(), NOW), Reaction::Start(Run::default()));
     ledger.accept(RUN, 2, 1_000, Vec::new());
     ledger
@@ -118,7 +118,7 @@ fn a_forgotten_run_is_neither_started_nor_denied() {
 
 #[test]
 fn a_run_that_was_overtaken_by_its_query_never_starts() {
-    let mut ledger = Ledger::default();
+    let mut ledger = RunLedger::default();
     for call in [call(Action::Query), start()] {
         assert_eq!(status(ledger.receive(RUN.origin, call, NOW)), Some(Status::Done(Vec::new())));
     }

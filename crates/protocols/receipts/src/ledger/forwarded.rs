@@ -7,7 +7,7 @@
 use bytes::{BufMut as _, Bytes};
 use planted::Bug;
 
-use super::{Ledger, SUSPENDED, Session, State};
+use super::{ReceiptLedger, SUSPENDED, SessionRecord, State};
 use crate::messages::{SessionId, Settle};
 
 /// Exists for as long as a session that was forgotten early would have been kept.
@@ -17,7 +17,7 @@ const fn fence_of(SessionId(id): SessionId) -> SessionId {
     SessionId(id ^ 1)
 }
 
-impl Ledger {
+impl ReceiptLedger {
     /// Whether requests that are forwarded under this session may commit.
     pub fn admits_forwarded(&self, id: SessionId) -> bool {
         !self.knows(fence_of(id)) && !self.knows(LOSS) || planted::is(Bug::FencedRunCommits)
@@ -55,6 +55,6 @@ impl Ledger {
         let state = State::closed(self.next_rank);
         self.next_rank += 1;
         self.has_changed_sessions |= !self.knows(id);
-        self.sessions.entry(id).or_insert_with(|| Session::new(state, 0)).state = state;
+        self.sessions.entry(id).or_insert_with(|| SessionRecord::new(state, 0)).state = state;
     }
 }

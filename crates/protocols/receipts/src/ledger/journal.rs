@@ -8,9 +8,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use invariant::invariant;
 use resp::redis::Message;
 
-use super::{Ledger, Session, State};
+use super::{ReceiptLedger, SessionRecord, State};
 use crate::format::{entries, put_entry};
 use crate::messages::SessionId;
 
@@ -34,7 +35,7 @@ pub(super) struct Journal {
     feeds: Vec<u64>,
 }
 
-impl Ledger {
+impl ReceiptLedger {
     /// Continues after the journal's loaded messages. The slots may still hold those of an earlier
     /// journal, whose numbers are far from its own.
     pub(super) fn load_journal(&mut self) {
@@ -61,7 +62,7 @@ impl Ledger {
         self.close_journal();
         let position = random >> 1;
         self.journal = Journal { position, ..Journal::default() };
-        self.sessions.insert(JOURNAL, Session::new(State::closed(self.next_rank), position));
+        self.sessions.insert(JOURNAL, SessionRecord::new(State::closed(self.next_rank), position));
         self.has_changed_sessions = true;
         self.needs_commit = true;
     }
@@ -128,6 +129,12 @@ impl Ledger {
         }
         let n_bytes = message.channel.len() + message.payload.len();
         self.put(JOURNAL, number, n_bytes, |out| encode(message, out));
+        invariant!(
+            self.sessions.get(&JOURNAL).is_some_and(|journal| {
+                journal.pending_end.max(journal.complete_from) >= self.journal.position
+            }),
+            "a message is in the next batch, or a replay reports the gap"
+        );
         Some(number)
     }
 
@@ -150,7 +157,8 @@ impl Ledger {
         checkpoints.push_back((now + retention, *position));
         let due = std::iter::from_fn(|| checkpoints.pop_front_if(|(at, _)| *at <= now));
         let Some((_, end)) = due.last() else { return };
-        let is_due = |session: &Session| session.stored.front().is_some_and(|it| it.end <= end);
+        let is_due =
+            |session: &SessionRecord| session.stored.front().is_some_and(|it| it.end <= end);
         while self.sessions.get(&JOURNAL).is_some_and(is_due) {
             self.drop_oldest_of(JOURNAL);
         }

@@ -10,7 +10,7 @@ fn message(payload: impl Into<Bytes>) -> Message {
 impl Shard {
     /// Opens a journal whose first position is 10.
     fn with_journal() -> Self {
-        let mut shard = Self { ledger: Ledger::load(&[]), disk: BTreeMap::new() };
+        let mut shard = Self { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
         assert_eq!(shard.ledger.append_message(&message("early")), None);
         shard.ledger.open_journal(20);
         shard.commit();
@@ -108,7 +108,7 @@ fn a_message_that_is_too_large_is_a_gap() {
 
 #[test]
 fn the_journal_ends_on_a_full_disk_and_without_subscribers() {
-    let endings: [fn(&mut Ledger); 2] = [
+    let endings: [fn(&mut ReceiptLedger); 2] = [
         |ledger| ledger.suspend(),
         |ledger| [Duration::ZERO, RETENTION].into_iter().for_each(|now| ledger.expire(now)),
     ];

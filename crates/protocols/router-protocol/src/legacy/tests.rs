@@ -40,7 +40,7 @@ fn each_field_is_decoded_as_release_0_5_encodes_it() {
 }
 
 #[test]
-fn private_channels_are_marked_in_every_command_that_can_use_them() {
+fn private_channels_are_annotated_in_every_command_that_can_use_them() {
     let header = header_of(0, PRIVATE);
     for (line, expected) in [
         ("PUBLISH c @3P", "PUBLISH c @3P @1,2P"),
@@ -52,7 +52,7 @@ fn private_channels_are_marked_in_every_command_that_can_use_them() {
         assert_eq!(decoded.header, header, "{expected}");
         assert!(decoded.command.args().eq(command(line).args()), "{decoded:?}");
     }
-    assert!(mark(&command("PUBLISH c m"), OWN).is_none());
+    assert!(annotate(&command("PUBLISH c m"), OWN).is_none());
     assert!(decode(&command("PUBLISH c@3P @3P")).is_none());
 }
 
@@ -74,12 +74,12 @@ fn the_positions_of_scripts_count_the_inner_wrapper() {
 }
 
 #[test]
-fn a_mark_that_a_client_has_sent_is_never_valid() {
+fn an_annotation_that_a_client_has_sent_is_never_valid() {
     let confined = [(OWN, "0@"), (OWN, "0@3"), (OWN, "0@3,"), (PRIVATE, "0@3,")];
     for (databases, count) in confined.into_iter().chain([(None, "0@3"), (None, "0@3P")]) {
-        let mut marked = [mark(&command(&format!("FCALL f {count}")), databases).unwrap()];
-        assert_eq!(unmark(&mut marked), None, "{count}");
-        assert_eq!(parse_integer(marked[0].arg(2).unwrap()), None, "{count}");
+        let mut annotated = [annotate(&command(&format!("FCALL f {count}")), databases).unwrap()];
+        assert_eq!(strip_annotations(&mut annotated), None, "{count}");
+        assert_eq!(parse_integer(annotated[0].arg(2).unwrap()), None, "{count}");
     }
 }
 

@@ -184,7 +184,7 @@ fn a_reply_answers_the_request_with_its_number_or_else_the_lowest() {
 #[test]
 fn a_session_counts_from_the_reply_to_its_opening_until_the_connection_is_lost() {
     let (mut case, id) = (Case::new(), SessionId(7));
-    let mut session = Session::new(id);
+    let mut session = RouterSession::new(id);
     case.queue.on_connected(1, Some(session), case.now);
     assert_eq!(case.queue.session(), None);
     assert!(case.queue.acknowledge(case.now));
@@ -202,7 +202,7 @@ fn a_session_counts_from_the_reply_to_its_opening_until_the_connection_is_lost()
 #[test]
 fn acknowledgements_continue_while_a_request_is_parked_but_never_cover_it() {
     let mut case = Case::new();
-    case.queue.on_connected(1, Some(Session::new(SessionId(7))), case.now);
+    case.queue.on_connected(1, Some(RouterSession::new(SessionId(7))), case.now);
     case.push(1);
     for number in 2..5 {
         case.queue.write(case.now, Output::take);

@@ -30,10 +30,10 @@ const MAX_QUEUED_MESSAGES: usize = 16_384;
 
 /// The connections, by the names of their shards.
 #[derive(Default)]
-pub(crate) struct Relays(BTreeMap<Arc<str>, Relay>);
+pub(crate) struct RelayConnections(BTreeMap<Arc<str>, RelayConnection>);
 
 /// Dropping it closes the connection, once the queued messages have been sent.
-pub(super) struct Relay {
+pub(super) struct RelayConnection {
     shard: ShardInfo,
     outbox: mpsc::Sender<Request>,
     used_at: Instant,
@@ -41,14 +41,14 @@ pub(super) struct Relay {
     _is_used: oneshot::Sender<()>,
 }
 
-impl Relays {
+impl RelayConnections {
     /// Returns the connection to the owner of a point, and opens it if necessary.
     pub(super) fn connect(
         &mut self,
         point: Point,
         routes: &Routes,
         thread: &Rc<Thread>,
-    ) -> Option<&Relay> {
+    ) -> Option<&RelayConnection> {
         let shard = routes.owner(point).ok().filter(|_| thread.config.joins_relay)?.shard();
         let used_at = thread.now();
         if self.0.get(&shard.name).is_none_or(|relay| relay.shard != *shard) {
@@ -62,7 +62,7 @@ impl Relays {
                 queued,
                 dropped,
             ));
-            let relay = Relay { shard: shard.clone(), outbox, used_at, _is_used };
+            let relay = RelayConnection { shard: shard.clone(), outbox, used_at, _is_used };
             self.0.insert(Arc::clone(&shard.name), relay);
         }
         let relay = self.0.get_mut(&shard.name)?;
@@ -75,7 +75,7 @@ impl Relays {
     }
 }
 
-impl Relay {
+impl RelayConnection {
     /// Queues a message. Returns false if it has been dropped.
     pub(super) fn send(&self, to: WorkerId, payload: Bytes) -> bool {
         payload.len() <= MAX_RELAYED_BYTES

@@ -8,7 +8,7 @@ use resp::Value;
 use crate::collection::{Collection, Type, Words, words};
 use crate::coverage::Situation;
 use crate::hosts::below;
-use crate::hosts::database::{Session, new_value, strings_of};
+use crate::hosts::database::{DatabaseClient, new_value, strings_of};
 use crate::hosts::session::Outcome;
 use crate::plan::{DISTANT_EXPIRY_MS, Plan};
 use crate::shared::Shared;
@@ -41,7 +41,7 @@ struct Entry {
 
 struct Client<'a> {
     shared: &'a Shared,
-    session: Session<'a>,
+    session: DatabaseClient<'a>,
     is_volatile: bool,
     entries: [Entry; Type::ALL.len()],
 }
@@ -49,7 +49,7 @@ struct Client<'a> {
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     let (database, is_volatile) = DATABASES[number];
     let entries = Type::ALL.map(|kind| Entry { value: new_value(shared, kind), has_ttl: false });
-    let session = Session::new(shared, number, database);
+    let session = DatabaseClient::new(shared, number, database);
     let mut client = Client { shared, session, is_volatile, entries };
     while client.session.think(MAX_THINK_US).await {
         let index = below(Type::ALL.len());

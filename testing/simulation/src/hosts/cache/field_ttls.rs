@@ -12,7 +12,7 @@ use shell::simulation::next_u64;
 use crate::collection::{Words, element, words};
 use crate::coverage::Situation;
 use crate::hosts::below;
-use crate::hosts::database::{Session, strings_of};
+use crate::hosts::database::{DatabaseClient, strings_of};
 use crate::hosts::session::Outcome;
 use crate::shared::Shared;
 use crate::violation::require;
@@ -39,7 +39,7 @@ struct Hash<'a> {
 }
 
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
-    let mut session = Session::new(shared, number, 0);
+    let mut session = DatabaseClient::new(shared, number, 0);
     let mut hashes: [Hash<'_>; HASHES] = std::array::from_fn(|index| Hash {
         shared,
         key: format!("fields-{number}-{index}"),
@@ -62,7 +62,11 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
 }
 
 impl Hash<'_> {
-    async fn add(&mut self, session: &mut Session<'_>, expiry_ms: u64) -> anyhow::Result<()> {
+    async fn add(
+        &mut self,
+        session: &mut DatabaseClient<'_>,
+        expiry_ms: u64,
+    ) -> anyhow::Result<()> {
         let ids = (0..=below(MAX_BATCH)).map(|_| self.shared.history.borrow_mut().new_value());
         let ids = Vec::from_iter(ids);
         let mut command = self.command("HSETEX", &format!("PXAT {expiry_ms} FIELDS {}", ids.len()));
@@ -76,7 +80,11 @@ impl Hash<'_> {
         Ok(())
     }
 
-    async fn change_ttl(&mut self, session: &mut Session<'_>, new_ms: u64) -> anyhow::Result<()> {
+    async fn change_ttl(
+        &mut self,
+        session: &mut DatabaseClient<'_>,
+        new_ms: u64,
+    ) -> anyhow::Result<()> {
         // A write with an unknown outcome could still undo the change.
         let exact = self.fields.iter().filter(|(_, expiry)| expiry.start() == expiry.end());
         let Some((&id, expiry)) = exact.rev().nth(below(MAX_BATCH)) else { return Ok(()) };
@@ -102,7 +110,7 @@ impl Hash<'_> {
     }
 
     /// Reads all fields, and forgets those that have expired by every clock.
-    async fn verify(&mut self, session: &mut Session<'_>) -> anyhow::Result<()> {
+    async fn verify(&mut self, session: &mut DatabaseClient<'_>) -> anyhow::Result<()> {
         let called_ms = now_ms();
         let reply = session.read(&[self.command("HGETALL", ""), self.command("HLEN", "")]).await?;
         let time = self.shard_time_since(called_ms);

@@ -7,7 +7,7 @@ use judge::register::Action;
 use crate::collection::words;
 use crate::coverage::Situation;
 use crate::hosts::below;
-use crate::hosts::database::Session;
+use crate::hosts::database::DatabaseClient;
 use crate::hosts::session::Outcome;
 use crate::shared::Shared;
 
@@ -18,8 +18,8 @@ const MAX_THINK_US: u64 = 120_000;
 const KEYS: usize = 16;
 
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
-    let mut loader = Session::new(shared, number, 0);
-    let mut caller = Session::new(shared, number, 0);
+    let mut loader = DatabaseClient::new(shared, number, 0);
+    let mut caller = DatabaseClient::new(shared, number, 0);
     let mut is_loaded = [false; LIBRARIES];
     while caller.think(MAX_THINK_US).await {
         let library = below(LIBRARIES);
@@ -36,7 +36,7 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
             if is_replaced {
                 shared.coverage.count(Situation::FunctionReplaced);
             }
-            loader = Session::new(shared, number, 0);
+            loader = DatabaseClient::new(shared, number, 0);
         }
         call(shared, &mut caller, library).await?;
     }
@@ -47,7 +47,11 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
 }
 
 /// Loads a new version of a library. Returns whether that was acknowledged.
-async fn load(shared: &Shared, session: &mut Session<'_>, library: usize) -> anyhow::Result<bool> {
+async fn load(
+    shared: &Shared,
+    session: &mut DatabaseClient<'_>,
+    library: usize,
+) -> anyhow::Result<bool> {
     let version = shared.history.borrow_mut().new_value();
     let mut command = words("FUNCTION LOAD REPLACE");
     command.push(format!(
@@ -66,7 +70,11 @@ async fn load(shared: &Shared, session: &mut Session<'_>, library: usize) -> any
 
 /// Calls a library's function with one missing key, which runs it on a shard, or with two, which
 /// usually runs it on the router.
-async fn call(shared: &Shared, session: &mut Session<'_>, library: usize) -> anyhow::Result<()> {
+async fn call(
+    shared: &Shared,
+    session: &mut DatabaseClient<'_>,
+    library: usize,
+) -> anyhow::Result<()> {
     let n_keys = if below(4) == 0 { 2 } else { 1 };
     let mut command = words(&format!("FCALL version{library} {n_keys}"));
     command.extend((0..n_keys).map(|_| format!("missing-{}", below(KEYS))));

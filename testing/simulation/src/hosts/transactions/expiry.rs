@@ -5,7 +5,7 @@
 use resp::Value;
 use shell::clock::{Clock as _, SystemClock};
 
-use super::session::{Session, eval, micros_of};
+use super::session::{PipelinedClient, eval, micros_of};
 use crate::collection::words;
 use crate::coverage::Situation;
 use crate::hosts::below;
@@ -21,7 +21,7 @@ const OBSERVE: &str = "return {redis.call('EXISTS', ARGV[1], ARGV[2]) \
     + redis.call('HEXISTS', ARGV[3], 'f'), ARGV[4] and redis.call('TIME')}";
 
 /// Runs until the final reads begin.
-pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
+pub(super) async fn run(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     while session.think().await && session.shared.has_close_clocks() {
         let id = session.shared.history.borrow_mut().new_value();
         let keys = ["token", "members", "leases"].map(|name| format!("{name}-{id}"));
@@ -35,7 +35,7 @@ pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
 }
 
 async fn observe(
-    session: &mut Session<'_>,
+    session: &mut PipelinedClient<'_>,
     keys: &[String; 3],
     expiry_ms: u64,
 ) -> anyhow::Result<()> {
@@ -70,7 +70,7 @@ async fn observe(
 
 /// Like [`OBSERVE`] without the time, as a transaction that writes, so that it suits a unit.
 async fn observe_in_unit(
-    session: &mut Session<'_>,
+    session: &mut PipelinedClient<'_>,
     [token, members, leases]: &[String; 3],
 ) -> anyhow::Result<Option<Value>> {
     let (exists, has_field) = (format!("EXISTS {token} {members}"), format!("HEXISTS {leases} f"));

@@ -11,7 +11,7 @@ use resp::Value;
 use ring::{HashTags, KeyHash, Point, Ring};
 use tokio::time::sleep;
 
-use super::session::{RETRY_INTERVAL, Session, eval, micros_of};
+use super::session::{PipelinedClient, RETRY_INTERVAL, eval, micros_of};
 use crate::collection::{Words, words};
 use crate::coverage::Situation;
 use crate::hosts::below;
@@ -252,7 +252,7 @@ impl Request {
 }
 
 /// Runs transactions until the final reads begin.
-pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
+pub(super) async fn run(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     let shared = session.shared;
     while session.think().await {
         if shared.workload == Workload::Pipelines && below(20) > 0 {
@@ -276,7 +276,7 @@ pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) async fn read_all(mut session: Session<'_>) -> anyhow::Result<()> {
+pub(super) async fn read_all(mut session: PipelinedClient<'_>) -> anyhow::Result<()> {
     let requests = Vec::from_iter((0..n_logs(session.shared) as Key).map(Request::read));
     while !record(session.shared, pipeline(&mut session, &requests).await?) {
         sleep(RETRY_INTERVAL).await;
@@ -285,14 +285,17 @@ pub(super) async fn read_all(mut session: Session<'_>) -> anyhow::Result<()> {
 }
 
 /// Reads strings in one transaction, which an MGET might not need. Returns true on success.
-pub(super) async fn read_together(session: &mut Session<'_>, keys: &[Key]) -> anyhow::Result<bool> {
+pub(super) async fn read_together(
+    session: &mut PipelinedClient<'_>,
+    keys: &[Key],
+) -> anyhow::Result<bool> {
     let request = Request::for_all(session.shared, keys, false);
     Ok(record(session.shared, pipeline(session, &[request]).await?))
 }
 
 /// Sends a pipeline of `depth` transactions, each of which appends to all of these strings.
 pub(super) async fn append_together(
-    session: &mut Session<'_>,
+    session: &mut PipelinedClient<'_>,
     keys: &[Key],
     depth: usize,
 ) -> anyhow::Result<()> {
@@ -303,7 +306,7 @@ pub(super) async fn append_together(
 
 /// Watches and reads two logs, and then appends to any log. If EXEC succeeds, the reads count as
 /// part of its transaction, so write skew shows as a cycle.
-async fn check_and_append(session: &mut Session<'_>) -> anyhow::Result<()> {
+async fn check_and_append(session: &mut PipelinedClient<'_>) -> anyhow::Result<()> {
     let shared = session.shared;
     let keys = [(); 2].map(|()| Step::random(shared, false).key);
     let watch = words(&format!("WATCH {}", keys.map(name).join(" ")));
@@ -329,7 +332,7 @@ async fn check_and_append(session: &mut Session<'_>) -> anyhow::Result<()> {
 }
 
 async fn pipeline(
-    session: &mut Session<'_>,
+    session: &mut PipelinedClient<'_>,
     requests: &[Request],
 ) -> anyhow::Result<Vec<Transaction>> {
     let shared = session.shared;

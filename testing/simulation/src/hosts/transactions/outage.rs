@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
-use super::session::Session;
+use super::session::PipelinedClient;
 use crate::checks;
 use crate::collection::words;
 use crate::coverage::Situation;
@@ -23,7 +23,7 @@ const MAX_WAIT: Duration = Duration::from_millis(1_500);
 pub(super) async fn run(shared: &Shared, client: usize) -> anyhow::Result<()> {
     let Some(absent) = shared.plan.absent_shard else { return Ok(()) };
     let outage = Instant::now() + Duration::from_millis(CONTENTION_MS);
-    let session = || Session::new(shared, client);
+    let session = || PipelinedClient::new(shared, client);
     session().wait_for_cluster().await;
     let served = shared.serving.borrow().get(&Host::Shard(absent).name()).cloned();
     let served = served.context("a shard does not serve")?;

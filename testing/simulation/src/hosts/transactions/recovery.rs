@@ -11,7 +11,7 @@ use judge::serializable::Key;
 use tokio::time::{Instant, sleep};
 
 use super::logs;
-use super::session::{RETRY_INTERVAL, Session};
+use super::session::{PipelinedClient, RETRY_INTERVAL};
 use crate::coverage::Situation;
 use crate::hosts::RESP_PORT;
 use crate::hosts::client::text_of;
@@ -61,10 +61,10 @@ pub(super) async fn run(shared: &Shared, client: usize) -> anyhow::Result<()> {
 
 impl Load<'_> {
     /// Connects one session after another, because one worker would accept simultaneous ones.
-    async fn connect(&self, routers: Range<usize>, n_sessions: usize) -> Vec<Session<'_>> {
+    async fn connect(&self, routers: Range<usize>, n_sessions: usize) -> Vec<PipelinedClient<'_>> {
         let mut sessions = Vec::new();
         for router in routers.cycle().take(n_sessions) {
-            let mut session = Session::new(self.shared, self.client).pinned_to(router);
+            let mut session = PipelinedClient::new(self.shared, self.client).pinned_to(router);
             session.connect().await;
             sessions.push(session);
         }
@@ -75,7 +75,11 @@ impl Load<'_> {
         self.shared.has_backup_ended.get() && self.shared.n_idle.get() == self.shared.plan.clients
     }
 
-    async fn read(&self, mut session: Session<'_>, n_reads: &Cell<u64>) -> anyhow::Result<()> {
+    async fn read(
+        &self,
+        mut session: PipelinedClient<'_>,
+        n_reads: &Cell<u64>,
+    ) -> anyhow::Result<()> {
         while !self.keys.borrow().is_empty() {
             let keys = self.keys.borrow().clone();
             let has_read = logs::read_together(&mut session, &keys).await?;
@@ -194,7 +198,11 @@ async fn counter(shared: &Shared, router: usize, field: &str) -> anyhow::Result<
 }
 
 /// Has all sessions append to the logs at once, each in pipelines of these depths.
-async fn write(sessions: &mut [Session<'_>], keys: &[Key], depths: &[usize]) -> anyhow::Result<()> {
+async fn write(
+    sessions: &mut [PipelinedClient<'_>],
+    keys: &[Key],
+    depths: &[usize],
+) -> anyhow::Result<()> {
     let writers = sessions.iter_mut().map(|session| async move {
         for &depth in depths {
             logs::append_together(session, keys, depth).await?;

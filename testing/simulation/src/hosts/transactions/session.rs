@@ -27,7 +27,7 @@ const IDLE_THINK_FACTOR: u64 = 20;
 const MAX_CONTENDED_WAIT: Duration = Duration::from_secs(2);
 const MAX_BLOCKED_WAIT: Duration = Duration::from_secs(5);
 
-pub(super) struct Session<'a> {
+pub(super) struct PipelinedClient<'a> {
     pub(super) shared: &'a Shared,
     number: usize,
     router: usize,
@@ -36,7 +36,7 @@ pub(super) struct Session<'a> {
     connection: Option<Connection>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> PipelinedClient<'a> {
     pub(super) const fn new(shared: &'a Shared, number: usize) -> Self {
         Self { shared, number, router: 0, is_pinned: false, connection: None }
     }

@@ -8,7 +8,7 @@ use ring::PageRange;
 use store::{FieldExpiry, Kind, RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, PubSubCommand, Write};
 
-use super::{Lookup, NO_VERSION, Sight, View};
+use super::{Lookup, NO_VERSION, RequestView, Sight};
 use crate::limits::{DISK_FULL, too_many_writes};
 
 /// Stands for the version of a staged write, which its shard has yet to assign.
@@ -18,7 +18,7 @@ const LOOKUPS_PER_TIME_CHECK: usize = 64;
 /// The most pages that a run lists for one round, because it cannot know their sizes.
 const MAX_LISTED_PAGES: usize = 16_384;
 
-impl View<'_> {
+impl RequestView<'_> {
     /// Returns a live record's header, and its value if that was asked for. If less than `extent`
     /// can be known, guesses that the key is missing.
     fn look_up(
@@ -166,7 +166,7 @@ impl View<'_> {
     }
 }
 
-impl Keyspace for View<'_> {
+impl Keyspace for RequestView<'_> {
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
         Ok(self.look_up(key, Extent::Whole)?.and_then(|(header, value)| {
             let RecordHeader { kind, expiry_ms, version, .. } = header;

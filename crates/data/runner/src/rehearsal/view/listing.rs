@@ -15,7 +15,7 @@ use ring::{KeyHash, Point};
 use store::RecordKey;
 use transactions::{Extent, Filter, Write};
 
-use super::View;
+use super::RequestView;
 
 /// The least that each shard examines in one round.
 const MIN_SCANNED_KEYS: usize = 128;
@@ -34,7 +34,7 @@ struct Page {
     next: Option<Point>,
 }
 
-impl View<'_> {
+impl RequestView<'_> {
     pub(super) fn run_listing(&mut self, id: Id, command: &Command) -> Result<Reply, CommandError> {
         let hash = self.hash;
         if hash.is_colocated() {

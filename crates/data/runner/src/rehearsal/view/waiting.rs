@@ -4,7 +4,7 @@ use commands::CommandError;
 use store::RecordKey;
 use transactions::Extent;
 
-use super::{Lookup, View};
+use super::{Lookup, RequestView};
 use crate::call::Call;
 use crate::rehearsal::hints::extent_of;
 use crate::rehearsal::lookahead::Lookahead;
@@ -17,7 +17,7 @@ pub(super) struct Waiting<'a> {
     pub(super) lookahead: Lookahead,
 }
 
-impl<'a> View<'a> {
+impl<'a> RequestView<'a> {
     pub(in crate::rehearsal) fn wait_with(&mut self, fetch: Fetch<'a>) {
         let mut lookahead = Lookahead::default();
         for Call { command, .. } in self.request.calls().filter(|call| call.spec.is_script()) {
