@@ -3,8 +3,10 @@
 //!
 //! [`handlers`] runs the commands of clients, and [`control`] the requests of the control thread.
 //! Both reach the records through a [`transaction`]. [`messaging`] sends events to the routers.
-//! [`locks`] keeps both away from the keys of transactions across shards. The shard's own tasks,
-//! such as expiry and [`eviction`], do not see the executor, but borrow a [`context`] from it.
+//! [`locks`] keeps both away from the keys of transactions across shards.
+//!
+//! Only dispatching code sees the whole [`Executor`]. A handler borrows the parts that it uses, and
+//! the shard's own tasks, such as expiry and [`eviction`], borrow a [`context`].
 
 mod capture;
 mod check;
@@ -30,13 +32,16 @@ use std::sync::atomic::Ordering;
 
 use commands::Growth;
 use handoff::{ClusterId, Shard};
+use resp::Command;
 use resp::redis::ScriptCache;
 use ring::RangeSet;
+use router_protocol::execution::ExecutionTime;
 use runner::{DISK_FULL, Scripts};
+use shard_api::ShardView;
 use shell::clock::since_boot;
 use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
-use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
+use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Store, Writer};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
@@ -60,10 +65,10 @@ pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
-use crate::Access;
 use crate::eviction::{Evictor, Policies};
-use crate::memory::ShardMemory;
+use crate::memory::{ShardMemory, UNCOUNTED_BYTES};
 use crate::metrics::Metrics;
+use crate::{Access, Config};
 use context::TaskContext;
 use control::barrier::Barrier;
 use eviction::EvictionDriver;
@@ -98,29 +103,16 @@ pub(crate) struct Identity {
     pub(crate) shard: Shard,
 }
 
-/// Checks and executes commands, and owns the store's writer.
+/// Dispatches commands and requests, and lends each handler the parts that it uses.
 pub(crate) struct Executor {
-    data: ShardData,
-    identity: Identity,
+    pub(crate) state: ShardState,
+    pub(crate) listings: Listings,
     access: Access,
-    limits: ExecutorLimits,
-    /// `None` if the maximum size of a value is configured.
-    adaptive_limit: Option<AdaptiveLimit>,
-    memory: ShardMemory,
-    range_table: RangeTable,
-    /// Holds commands while a snapshot is taken.
-    barrier: Barrier,
-    captures: Vec<Capture>,
-    renames: Renames,
-    locks: Locks,
     receipts_memory: Reservation,
-    view: watch::Sender<PublishedView>,
-    /// The ranges of `range_table`, for counting their keys.
+    /// The owned ranges, for counting their keys.
     owned: watch::Sender<RangeSet>,
-    metrics: Arc<Metrics>,
-    traffic: Traffic,
     eviction: EvictionDriver,
-    /// The newest batch with a write when the current interval of `traffic` started.
+    /// The newest batch with a write when the current interval of [`Traffic`] started.
     sampled_batch: BatchNo,
     scripts: Scripts,
     stopwatch: Stopwatch,
@@ -133,6 +125,30 @@ pub(crate) struct Executor {
     /// The keys of the current command. A field, so that its allocation is reused.
     keys: Vec<RecordKey>,
     upcoming: UpcomingGets,
+}
+
+/// The shard's records, what decides whether a command may use them, and what reports on that.
+pub(crate) struct ShardState {
+    data: ShardData,
+    identity: Identity,
+    limits: ExecutorLimits,
+    /// `None` if the maximum size of a value is configured.
+    adaptive_limit: Option<AdaptiveLimit>,
+    memory: ShardMemory,
+    range_table: RangeTable,
+    /// Holds commands while a snapshot is taken.
+    barrier: Barrier,
+    captures: Vec<Capture>,
+    renames: Renames,
+    locks: Locks,
+    view: watch::Sender<PublishedView>,
+    metrics: Arc<Metrics>,
+    traffic: Traffic,
+}
+
+/// What other threads have read, or may read, for the commands that list keys.
+#[derive(Default)]
+pub(crate) struct Listings {
     /// The size of the store's SSTs at the last sample.
     table_bytes: u64,
     /// The chunks that other threads have run. Those of abandoned commands go with the next sample.
@@ -158,7 +174,7 @@ impl Executor {
         let mut broker = Broker::default();
         messaging::settings::configure(&mut broker, &mut limits, &stats.settings);
         let locks = Locks::new(&memory.shared, writer.votes());
-        Self {
+        let state = ShardState {
             data: ShardData {
                 journal: Journal::new(&mut writer, &mut broker.deliveries),
                 writer,
@@ -180,51 +196,164 @@ impl Executor {
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,
-            access: Access::default(),
             limits,
             adaptive_limit: None,
-            locks,
-            receipts_memory: memory.shared.charge(0),
             memory,
             range_table,
             barrier: Barrier::default(),
             captures: Vec::new(),
             renames: Renames::default(),
+            locks,
             view,
-            owned: watch::Sender::default(),
-            scripts: Scripts::new(Arc::clone(&metrics.supervisor)),
-            stopwatch: Stopwatch::default(),
             metrics,
             traffic: Traffic::new(),
+        };
+        Self {
+            access: Access::default(),
+            receipts_memory: state.memory.shared.charge(0),
+            owned: watch::Sender::default(),
             eviction: EvictionDriver::default(),
             sampled_batch: 0,
+            scripts: Scripts::new(Arc::clone(&state.metrics.supervisor)),
+            stopwatch: Stopwatch::default(),
             script_cache: ScriptCache::default(),
             router_scripts: ScriptCache::with_limit(handlers::digests::MAX_CACHED_BYTES),
             may_have_been_slow: false,
             keys: Vec::new(),
             upcoming: UpcomingGets::default(),
-            table_bytes: 0,
-            scanned: Vec::new(),
-            snapshots: Snapshots::default(),
+            listings: Listings::default(),
+            state,
         }
     }
 
     /// Makes commands wait while `memory` has no room for their replies.
     pub(crate) fn with_memory(mut self, memory: ShardMemory) -> Self {
-        self.data.broker.limit_backlog(memory.budget_bytes() / 20);
-        self.data.writer.receipts().limit(memory.shared.capacity() / RECEIPTS_BUDGET_DIVISOR);
-        let receipts_memory = memory.shared.charge(0);
-        self.locks.use_budget(&memory.shared);
-        Self { receipts_memory, memory, ..self }
+        self.state.data.broker.limit_backlog(memory.budget_bytes() / 20);
+        self.state.data.writer.receipts().limit(memory.shared.capacity() / RECEIPTS_BUDGET_DIVISOR);
+        self.receipts_memory = memory.shared.charge(0);
+        self.state.locks.use_budget(&memory.shared);
+        self.state.memory = memory;
+        self
     }
 
     /// Applies the policies once there is a limit. Call it after [`Self::with_memory`].
     pub(crate) fn with_eviction(mut self, policies: Policies) -> Self {
-        self.metrics.has_eviction_policy.store(!policies.is_empty(), Ordering::Relaxed);
-        self.eviction = EvictionDriver::install(&mut self.data, policies, &self.memory.shared);
+        self.state.metrics.has_eviction_policy.store(!policies.is_empty(), Ordering::Relaxed);
+        let ShardState { data, memory, .. } = &mut self.state;
+        self.eviction = EvictionDriver::install(data, policies, &memory.shared);
         self
     }
 
+    pub(crate) fn with_value_limit(mut self, config: &Config) -> Self {
+        self.state.configure_value_limit(config);
+        self
+    }
+
+    /// After a GET, prepares for those that follow in the connection's undecoded `input`.
+    #[inline]
+    pub(crate) fn preload(&mut self, database: u8, input: &[u8], has_headers: bool) {
+        if self.upcoming.needs_refill() && !input.is_empty() {
+            let keys =
+                self.upcoming.refill(self.state.range_table.key_hash(database), input, has_headers);
+            self.state.data.writer.store().preload(keys);
+        }
+    }
+
+    /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
+    pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
+        self.state.wake_waiters();
+        self.eviction.resume_scans(&mut self.state.data, &self.state.range_table);
+        self.state.send_invalidations();
+        self.state.data.writer.seal(blocking_limit)
+    }
+
+    /// Requests an fsync of all writes so far, unless every commit includes one.
+    pub(crate) fn request_sync(&mut self) {
+        if self.state.data.writer.store().durability() != Durability::Always {
+            self.seal(BlockingLimit::None);
+            self.state.data.writer.store().request_sync();
+        }
+    }
+
+    /// Watches the newest durable batch. Returns `None` if every reply already waits for an fsync.
+    pub(crate) fn durable_watch(&self) -> Option<watch::Receiver<BatchNo>> {
+        let store = self.state.data.writer.store();
+        (store.durability() != Durability::Always).then(|| store.durable_watch())
+    }
+
+    /// The newest batch whose replies may be sent.
+    pub(crate) fn released_batch(&self) -> BatchNo {
+        self.state.data.writer.store().released()
+    }
+
+    pub(crate) fn has_open_writes(&self) -> bool {
+        self.state.data.writer.last_batch() == self.state.data.writer.open_batch()
+    }
+
+    pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
+        self.state.data.writer.store().released_watch()
+    }
+
+    pub(crate) fn watch_view(&self) -> watch::Receiver<PublishedView> {
+        self.state.view.subscribe()
+    }
+
+    pub(crate) fn watch_owned(&self) -> watch::Receiver<RangeSet> {
+        self.owned.subscribe()
+    }
+
+    /// Samples keys as sparsely as after an interval with this many key accesses.
+    #[cfg(feature = "testing")]
+    pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
+        self.state.traffic.expect_accesses(n_accesses);
+    }
+
+    /// Makes tickets and other random values repeatable.
+    #[cfg(feature = "testing")]
+    pub(crate) const fn reset_random(&mut self) {
+        self.state.data.random = SplitMix64::new(0);
+    }
+
+    /// Sets the password and token that connections must present.
+    pub(crate) fn with_access(self, access: Access) -> Self {
+        Self { access, ..self }
+    }
+
+    /// Sets what the broker tells routers about this process.
+    pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
+        self.state.data.broker.succession = succession;
+        self
+    }
+
+    pub(crate) const fn requires_password(&self) -> bool {
+        self.access.password.is_some()
+    }
+
+    /// Takes the execution time of the last command, if its router should learn it.
+    #[inline]
+    pub(crate) const fn take_execution_time(&mut self) -> Option<ExecutionTime> {
+        self.stopwatch.report.take()
+    }
+
+    /// Restores the scripts at these positions. Returns false if one is missing, or if the request
+    /// would exceed `max_bytes` or the free memory. The router then sends it in full.
+    #[inline(never)]
+    pub(crate) fn restore_scripts(
+        &mut self,
+        request: &mut Command,
+        positions: &[usize],
+        max_bytes: usize,
+    ) -> bool {
+        let requests = &self.state.memory.requests;
+        let n_free = requests.capacity().saturating_sub(requests.used()).max(UNCOUNTED_BYTES);
+        let cache = &mut self.router_scripts;
+        let restored =
+            router_protocol::digests::restore(request, positions, cache, max_bytes.min(n_free));
+        restored.map(|restored| *request = restored).is_some()
+    }
+}
+
+impl ShardState {
     fn task_context(&mut self) -> TaskContext<'_> {
         let Self { data, range_table, captures, renames, locks, limits, barrier, .. } = self;
         TaskContext { data, range_table, captures, renames, locks, limits, gate: &mut barrier.gate }
@@ -245,16 +374,6 @@ impl Executor {
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
         let max_time = self.limits.max_transaction_time;
         Transaction::new(&mut self.data, &self.captures, now_ms, max_time, OnCold::Wait)
-    }
-
-    /// After a GET, prepares for those that follow in the connection's undecoded `input`.
-    #[inline]
-    pub(crate) fn preload(&mut self, database: u8, input: &[u8], has_headers: bool) {
-        if self.upcoming.needs_refill() && !input.is_empty() {
-            let keys =
-                self.upcoming.refill(self.range_table.key_hash(database), input, has_headers);
-            self.data.writer.store().preload(keys);
-        }
     }
 
     fn check_capacity(&mut self, growth: Growth) -> Result<(), NotRun> {
@@ -288,59 +407,28 @@ impl Executor {
         self.data.writer.pending_bytes()
     }
 
-    /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
-    pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
-        self.wake_waiters();
-        self.resume_scans();
-        self.send_invalidations();
-        self.data.writer.seal(blocking_limit)
+    pub(crate) const fn store(&self) -> &Store {
+        self.data.writer.store()
     }
 
-    /// Requests an fsync of all writes so far, unless every commit includes one.
-    pub(crate) fn request_sync(&mut self) {
-        if self.data.writer.store().durability() != Durability::Always {
-            self.seal(BlockingLimit::None);
-            self.data.writer.store().request_sync();
+    /// Publishes a new view to routers if its content has changed.
+    fn publish_view(&mut self) {
+        let shard = &self.identity.shard;
+        self.view.send_if_modified(|published| {
+            let view = self.range_table.view(shard, published.number, &self.data.stats);
+            let has_changed = PublishedView::new(&view) != *published;
+            if has_changed {
+                *published = PublishedView::new(&ShardView { view: published.number + 1, ..view });
+            }
+            has_changed
+        });
+    }
+
+    /// Lifts the limits of the closed databases, because a source may hold more than its limit.
+    fn suspend_quotas(&mut self) {
+        if !planted::is(planted::Bug::LimitRefusesRestore) {
+            self.data.evictor.quotas.remove(self.limits.closed.to_writes);
         }
-    }
-
-    /// Watches the newest durable batch. Returns `None` if every reply already waits for an fsync.
-    pub(crate) fn durable_watch(&self) -> Option<watch::Receiver<BatchNo>> {
-        let store = self.data.writer.store();
-        (store.durability() != Durability::Always).then(|| store.durable_watch())
-    }
-
-    /// The newest batch whose replies may be sent.
-    pub(crate) fn released_batch(&self) -> BatchNo {
-        self.data.writer.store().released()
-    }
-
-    pub(crate) fn has_open_writes(&self) -> bool {
-        self.data.writer.last_batch() == self.data.writer.open_batch()
-    }
-
-    pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
-        self.data.writer.store().released_watch()
-    }
-
-    pub(crate) fn watch_view(&self) -> watch::Receiver<PublishedView> {
-        self.view.subscribe()
-    }
-
-    pub(crate) fn watch_owned(&self) -> watch::Receiver<RangeSet> {
-        self.owned.subscribe()
-    }
-
-    /// Samples keys as sparsely as after an interval with this many key accesses.
-    #[cfg(feature = "testing")]
-    pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
-        self.traffic.expect_accesses(n_accesses);
-    }
-
-    /// Makes tickets and other random values repeatable.
-    #[cfg(feature = "testing")]
-    pub(crate) const fn reset_random(&mut self) {
-        self.data.random = SplitMix64::new(0);
     }
 }
 

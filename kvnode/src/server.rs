@@ -128,7 +128,7 @@ async fn serve_control_requests(
         let mut executor = thread.executor.borrow_mut();
         let should_retry_held = executor.control(request);
         // No reply waits for the events of expiry and eviction, unless it depends on their keys.
-        executor.deliveries().end_request();
+        executor.state.deliveries().end_request();
         if executor.has_open_writes() {
             thread.seal_soon();
         }
@@ -201,7 +201,7 @@ impl<'a> Clients<'a> {
             serve_connection(&thread, connection, address).await;
             thread.mailboxes.close(id);
             thread.executor.borrow_mut().forget_connection(id);
-            thread.executor.borrow_mut().remove_router_limit(id);
+            thread.executor.borrow_mut().state.remove_router_limit(id);
             thread.check_locks();
         }));
     }

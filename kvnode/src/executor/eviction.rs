@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::context::TaskContext;
 use super::transaction::ShardData;
-use super::{EvictionRequest, Executor, NotRun};
+use super::{EvictionRequest, NotRun, RangeTable, ShardState};
 use crate::eviction::{Candidate, Evictor, Found, Lane, Policies, ScanScope, Step};
 
 /// The table of accesses takes the shared memory budget divided by this, up to a maximum.
@@ -72,100 +72,91 @@ impl EvictionDriver {
         let access_table = data.evictor.has_access_table().then(|| budget.charge(table_bytes));
         Self { _access_table: access_table, ..Self::default() }
     }
-}
 
-impl Executor {
     /// Returns whether held commands should be retried.
-    pub(super) fn control_eviction(&mut self, request: EvictionRequest) -> bool {
-        let was_delaying = self.data.evictor.shard.delays_write(None);
+    pub(super) fn handle(&mut self, state: &mut ShardState, request: EvictionRequest) -> bool {
+        let was_delaying = state.data.evictor.shard.delays_write(None);
         let mut was_paced = false;
         match request {
             EvictionRequest::SetLimit(limit_bytes) => {
-                self.data.evictor.shard.set_limit(limit_bytes);
-                self.data.stats.eviction = self.data.evictor.shard.settings();
-                self.metrics.set_eviction_limit(limit_bytes);
-                self.publish_view();
+                state.data.evictor.shard.set_limit(limit_bytes);
+                state.data.stats.eviction = state.data.evictor.shard.settings();
+                state.metrics.set_eviction_limit(limit_bytes);
+                state.publish_view();
             }
             EvictionRequest::NextStep(lane, scanner) => {
-                self.eviction.idle_scanners[lane as usize] = Some(scanner);
+                self.idle_scanners[lane as usize] = Some(scanner);
             }
             EvictionRequest::Evict { scanned, is_blocked } => {
                 let (scope, ends_lap) = (scanned.step.scope, scanned.step.after.is_none());
-                let quotas = &self.data.evictor.quotas;
+                let quotas = &state.data.evictor.quotas;
                 was_paced = matches!(scope, ScanScope::Database(it) if quotas.delays_write(it));
-                let now_ms = self.now_ms();
-                let outcome = evict_selected(&mut self.task_context(), scanned, now_ms);
+                let now_ms = state.now_ms();
+                let outcome = evict_selected(&mut state.task_context(), scanned, now_ms);
                 let _ = is_blocked.send(outcome == Some(true));
                 if let ScanScope::Database(database) = scope {
-                    self.report_size(database, ends_lap);
+                    report_size(state, database, ends_lap);
                 }
             }
         }
-        self.resume_scans();
-        self.metrics.set_eviction(self.data.evictor.shard.usage());
-        was_paced || was_delaying && !self.data.evictor.shard.delays_write(None)
+        self.resume_scans(&mut state.data, &state.range_table);
+        state.metrics.set_eviction(state.data.evictor.shard.usage());
+        was_paced || was_delaying && !state.data.evictor.shard.delays_write(None)
     }
 
     /// Lets each scanner take its next step, if it is waiting and needed.
     #[inline]
-    pub(super) fn resume_scans(&mut self) {
-        if self.data.evictor.has_limits() {
-            self.resume_scan(Lane::Shard);
-            self.resume_scan(Lane::Databases);
+    pub(super) fn resume_scans(&mut self, data: &mut ShardData, range_table: &RangeTable) {
+        if data.evictor.has_limits() {
+            self.resume_scan(data, range_table, Lane::Shard);
+            self.resume_scan(data, range_table, Lane::Databases);
         }
     }
 
-    fn resume_scan(&mut self, lane: Lane) {
-        let ShardData { evictor, writer, .. } = &mut self.data;
-        let scanner = &mut self.eviction.idle_scanners[lane as usize];
+    fn resume_scan(&mut self, data: &mut ShardData, range_table: &RangeTable, lane: Lane) {
+        let ShardData { evictor, writer, .. } = data;
+        let scanner = &mut self.idle_scanners[lane as usize];
         if scanner.as_ref().is_some_and(|scanner| !scanner.is_closed())
             && let Some(step) = evictor.next_step(lane, writer.pending_bytes() as u64, since_boot)
             && let Some(scanner) = scanner.take()
         {
             let starts_database = lane == Lane::Databases && step.after.is_none();
-            let slots = (0..DATABASES).map(|it| self.range_table.slot_of(Scope::Database(it)));
+            let slots = (0..DATABASES).map(|it| range_table.slot_of(Scope::Database(it)));
             let _ = scanner.send(ScanStep {
                 step,
                 batch: if starts_database { writer.last_batch() } else { 0 },
-                owned: self.range_table.ranges.ranges(),
+                owned: range_table.ranges.ranges(),
                 extents: slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect(),
                 can_wait: lane == Lane::Shard && evictor.shard.can_wait(),
             });
         }
     }
 
-    /// Tells the routers the size of a database after a step, if they need it.
-    fn report_size(&mut self, database: u8, ends_lap: bool) {
-        let ShardData { evictor, writer, stats, .. } = &mut self.data;
-        let Some(limited) = evictor.quotas.get_mut(database) else { return };
-        if ends_lap {
-            limited.rest(|time| writer.store().pacer().pause_after(Task::DatabaseSize, time));
-        }
-        if limited.differs_from(stats.database_sizes.get(&database)) {
-            stats.database_sizes = evictor.quotas.sizes();
-            self.publish_view();
-        }
-    }
-
     /// Takes the quotas from a router's long poll.
-    pub(super) fn update_quotas(&mut self, watch: &Command) {
+    pub(super) fn update_quotas(&mut self, state: &mut ShardState, watch: &Command) {
         if let Some(quotas) = quota::parse(watch) {
-            let stats = &self.data.stats;
+            let stats = &state.data.stats;
             let counted = |database: u8| {
                 let n_bytes = stats.stored.database_bytes.get(&database).copied().unwrap_or(0);
                 DatabaseSize::of(n_bytes, stats.eviction.policies.contains_key(&database))
             };
-            self.data.evictor.quotas.update(&quotas, counted, since_boot());
-            self.suspend_quotas();
-            self.resume_scans();
+            state.data.evictor.quotas.update(&quotas, counted, since_boot());
+            state.suspend_quotas();
+            self.resume_scans(&mut state.data, &state.range_table);
         }
     }
+}
 
-    /// Lifts the limits of the closed databases, because a source may hold more than its limit.
-    pub(super) fn suspend_quotas(&mut self) {
-        if !planted::is(planted::Bug::LimitRefusesRestore) {
-            self.data.evictor.quotas.remove(self.limits.closed.to_writes);
-        }
+/// Tells the routers the size of a database after a step, if they need it.
+fn report_size(state: &mut ShardState, database: u8, ends_lap: bool) {
+    let ShardData { evictor, writer, stats, .. } = &mut state.data;
+    let Some(limited) = evictor.quotas.get_mut(database) else { return };
+    if ends_lap {
+        limited.rest(|time| writer.store().pacer().pause_after(Task::DatabaseSize, time));
+    }
+    if limited.differs_from(stats.database_sizes.get(&database)) {
+        stats.database_sizes = evictor.quotas.sizes();
+        state.publish_view();
     }
 }
 

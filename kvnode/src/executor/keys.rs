@@ -13,7 +13,7 @@ use super::check::{check_point, check_unblocked};
 use super::locks::Locks;
 use super::rename_index::Renames;
 use super::transaction::Capture;
-use super::{Executor, NotRun, RangeTable};
+use super::{NotRun, RangeTable, ShardState};
 
 /// The state that can block access to a key. It does not borrow the records, so that a running
 /// script can check additional keys.
@@ -113,7 +113,7 @@ pub(super) fn check_captures(
     Ok(())
 }
 
-impl Executor {
+impl ShardState {
     pub(super) fn guards<'a>(&'a self, session: &'a ShardSession, database: u8) -> Guards<'a> {
         let Self { range_table, captures, renames, locks, .. } = self;
         Guards {
@@ -138,4 +138,12 @@ impl Executor {
         let refusal = self.range_table.admission.refusal();
         refusal.map_or(Ok(()), |why| Err(NotRun::Refused(RangeRefusal::Loading(why.to_owned()))))
     }
+}
+
+/// Checks that no point of `ranges` is frozen or has another owner.
+pub(super) fn check_served(range_table: &RangeTable, ranges: &RangeSet) -> Result<(), NotRun> {
+    let Some(unserved) = ranges.subtract(&range_table.served()).iter().next() else {
+        return Ok(());
+    };
+    check_point(range_table, unserved.start()).map(drop).map_err(NotRun::Refused)
 }

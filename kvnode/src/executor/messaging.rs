@@ -25,20 +25,14 @@ use shell::clock::since_boot;
 use store::{BatchNo, ReadMode, RecordKey, Writer};
 
 use super::check::check_unblocked;
-use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
-use broker::{Broker, FeedEvents, Succession};
+use super::{Admission, CommandOutcome, NotRun, RangeTable, ShardState};
+use broker::{Broker, FeedEvents};
 use deliveries::Deliveries;
 
 const SHUTTING_DOWN: &str = "the shard is shutting down";
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
 
-impl Executor {
-    /// Sets what the broker tells routers about this process.
-    pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
-        self.data.broker.succession = succession;
-        self
-    }
-
+impl ShardState {
     /// Whether the shard has replicas. Otherwise no leader follows that could use a journal.
     pub(super) const fn is_replicated(&self) -> bool {
         self.data.broker.succession.term.is_some()

@@ -115,7 +115,7 @@ impl Fixture {
     }
 
     fn limits(&mut self) -> &mut ExecutorLimits {
-        &mut self.executor.limits
+        &mut self.executor.state.limits
     }
 
     /// Sends a control request and returns its response.

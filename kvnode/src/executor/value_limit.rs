@@ -7,7 +7,7 @@ use resp::commands::{CommandSpec, Id, Kind};
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
 use shard_api::value_limit::{MAX_BYTES, lowest};
 
-use super::Executor;
+use super::ShardState;
 use crate::Config;
 
 /// The sizes of a value that the shard and its routers have memory for.
@@ -17,12 +17,11 @@ pub(super) struct AdaptiveLimit {
     routers: BTreeMap<u64, Option<usize>>,
 }
 
-impl Executor {
-    pub(crate) fn with_value_limit(mut self, config: &Config) -> Self {
+impl ShardState {
+    pub(super) fn configure_value_limit(&mut self, config: &Config) {
         let limit = AdaptiveLimit { own_bytes: config.value_bytes_max, routers: BTreeMap::new() };
         self.adaptive_limit = config.adapts_value_limit.then_some(limit);
         self.adapt_value_limit();
-        self
     }
 
     /// Records the limit in a router's handshake.

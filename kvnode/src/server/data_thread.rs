@@ -65,7 +65,7 @@ impl DataThread {
     ) -> Self {
         let released = executor.released_watch();
         Self {
-            readers: Readers::new(executor.store().clone(), config.memory.budget_bytes()),
+            readers: Readers::new(executor.state.store().clone(), config.memory.budget_bytes()),
             recent_keys: RefCell::new(RecentKeys::new()),
             executor: RefCell::new(executor),
             max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),
@@ -101,7 +101,7 @@ impl DataThread {
 
     /// Sends the wake-ups for the locks that have been released. Call it after running commands.
     pub(super) fn check_locks(&self) {
-        let due = self.executor.borrow_mut().next_lock_poll();
+        let due = self.executor.borrow_mut().state.next_lock_poll();
         match due {
             None => {}
             Some(Duration::ZERO) => self.poll_locks(),
@@ -111,13 +111,13 @@ impl DataThread {
 
     fn poll_locks(&self) {
         let mut executor = self.executor.borrow_mut();
-        for (waiter, wakeup) in executor.poll_locks(since_boot()) {
+        for (waiter, wakeup) in executor.state.poll_locks(since_boot()) {
             match waiter {
                 LockWaiter::Router(connection) => self.mailboxes.send(connection, wakeup),
                 LockWaiter::Clients => self.retry_tx.send_replace(()),
             }
         }
-        if let Some(deadline) = executor.next_lock_poll() {
+        if let Some(deadline) = executor.state.next_lock_poll() {
             self.lock_alarm.ring_by(deadline);
         }
     }
@@ -138,7 +138,7 @@ impl DataThread {
             return;
         }
         let mut executor = self.executor.borrow_mut();
-        executor.deliveries().await_all();
+        executor.state.deliveries().await_all();
         let Some(number) = self.start_waiting(&mut executor) else { return };
         let (sender, response) = oneshot::channel();
         let applied = std::mem::replace(applied, sender);
@@ -155,8 +155,8 @@ impl DataThread {
     /// Ends the running request, and returns the delivery that it waits for.
     #[inline]
     fn start_waiting(&self, executor: &mut Executor) -> Option<u64> {
-        let number = executor.deliveries().end_request()?;
-        executor.deliveries().limit_wait(since_boot() + MAX_ABSENCE);
+        let number = executor.state.deliveries().end_request()?;
+        executor.state.deliveries().limit_wait(since_boot() + MAX_ABSENCE);
         self.check_deliveries(executor);
         // Even a lazy write must be committed now, because its deliveries wait for that.
         if executor.has_open_writes() {
@@ -167,9 +167,9 @@ impl DataThread {
 
     /// Wakes the replies whose deliveries are completed, and sets the timer for the others.
     pub(super) fn check_deliveries(&self, executor: &mut Executor) {
-        let completed = executor.deliveries().completed();
+        let completed = executor.state.deliveries().completed();
         self.delivered.send_if_modified(|known| std::mem::replace(known, completed) != completed);
-        if let Some(deadline) = executor.absence_deadline() {
+        if let Some(deadline) = executor.state.absence_deadline() {
             self.absence_alarm.ring_by(deadline);
         }
     }
@@ -180,15 +180,15 @@ impl DataThread {
         loop {
             self.check_deliveries(&mut self.executor.borrow_mut());
             self.absence_alarm.wait().await;
-            if self.executor.borrow().absence_deadline().is_none_or(|at| at > since_boot()) {
+            if self.executor.borrow().state.absence_deadline().is_none_or(|at| at > since_boot()) {
                 continue;
             }
-            let batch = self.executor.borrow_mut().cut_off_absent_feeds();
+            let batch = self.executor.borrow_mut().state.cut_off_absent_feeds();
             self.seal_soon();
             if released.wait_for(|released| *released >= batch).await.is_err() {
                 return;
             }
-            self.executor.borrow_mut().deliveries().forget_cut_off();
+            self.executor.borrow_mut().state.deliveries().forget_cut_off();
         }
     }
 
@@ -242,7 +242,7 @@ impl DataThread {
                 lone_writer.iter_mut().for_each(|lone_writer| lone_writer.record_commit(latency));
             }
             // A commit copies the writes: first for the log, and then into the memtable.
-            let pending_bytes = self.executor.borrow_mut().pending_bytes();
+            let pending_bytes = self.executor.borrow_mut().state.pending_bytes();
             memory.resize(2 * pending_bytes.saturating_sub(UNCOUNTED_BYTES));
         }
     }
@@ -277,7 +277,7 @@ impl DataThread {
                 Hold::Backlog => {
                     let mut released = self.released.clone();
                     released.mark_unchanged();
-                    if self.executor.borrow_mut().has_backlog() {
+                    if self.executor.borrow_mut().state.has_backlog() {
                         // This fails only if the store has closed, which also ends the wait.
                         let _ = released.changed().await;
                     }

@@ -54,7 +54,7 @@ pub(super) async fn serve(
     (mut stream, mut input): (Stream, BytesMut),
     drain: DrainToken,
 ) -> io::Result<()> {
-    let events = thread.executor.borrow_mut().open_feed(id);
+    let events = thread.executor.borrow_mut().state.open_feed(id);
     let mut events = events.ok_or_else(|| io::Error::other("the feed is already open"))?;
     let (decoder, output) = (CommandDecoder::new(Limits::default()), Output::default());
     let memory = ConnectionMemory::new(&thread.config.memory);
@@ -75,7 +75,7 @@ pub(super) async fn serve(
         feed.handle_requests(&mut input).await?;
         // The checkpoint that follows the end is the last one.
         let checkpoint = (!std::mem::replace(&mut has_ended, feed.is_ending))
-            .then(|| thread.executor.borrow_mut().take_checkpoint(id));
+            .then(|| thread.executor.borrow_mut().state.take_checkpoint(id));
         while let Ok(event) = events.try_recv() {
             feed.push(&event)?;
         }
@@ -97,7 +97,7 @@ pub(super) async fn serve(
                 feed.is_ending = true;
                 // Otherwise the connection ends because it lacks TLS, and publishing goes on.
                 if thread.drain.is_draining() {
-                    thread.executor.borrow_mut().end_feed(id);
+                    thread.executor.borrow_mut().state.end_feed(id);
                 }
             }
             changed = released.changed(), if is_gated => changed.map_err(io::Error::other)?,
@@ -144,7 +144,7 @@ impl Feed<'_> {
             };
             let mut executor = self.thread.executor.borrow_mut();
             let had_open_writes = executor.has_open_writes();
-            executor.handle_feed_request(self.id, request);
+            executor.state.handle_feed_request(self.id, request);
             if executor.has_open_writes() && !had_open_writes {
                 self.thread.seal_soon();
             }
@@ -155,7 +155,7 @@ impl Feed<'_> {
 
     /// Stores the settings that are new to the shard.
     async fn store_settings(&self, sent: &Envelope) -> io::Result<()> {
-        let put = self.thread.executor.borrow().settings_to_store(sent);
+        let put = self.thread.executor.borrow().state.settings_to_store(sent);
         let Some(put) = put else { return Ok(()) };
         let stored = shell::blocking::run(put).await.map_err(io::Error::other)?;
         stored.map_err(|error| io::Error::other(error.or_fatal()))
@@ -196,8 +196,8 @@ impl Feed<'_> {
         }
         // The replies have waited long enough, and do not also wait for the router to reconnect.
         let mut executor = self.thread.executor.borrow_mut();
-        executor.close_feed(self.id);
-        executor.deliveries().limit_wait(since_boot());
+        executor.state.close_feed(self.id);
+        executor.state.deliveries().limit_wait(since_boot());
         Err(self.disconnect())
     }
 
@@ -220,7 +220,7 @@ impl Feed<'_> {
 impl Drop for Feed<'_> {
     fn drop(&mut self) {
         let mut executor = self.thread.executor.borrow_mut();
-        executor.close_feed(self.id);
+        executor.state.close_feed(self.id);
         self.thread.check_deliveries(&mut executor);
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn start_after_miss(
         let thread = Rc::clone(thread);
         return PrefetchTask::new(spawn_local(async move {
             if let Some(found) = thread.readers.run(|_| job.run()).await.flatten() {
-                thread.executor.borrow_mut().add_listed(found);
+                thread.executor.borrow_mut().listings.add_listed(found);
             }
         }));
     }
@@ -65,7 +65,7 @@ pub(super) fn start_after_miss(
 /// Runs chunks on another thread, and leaves their results with the executor.
 async fn scan(thread: &DataThread, job: ScanJob) {
     let scanned = thread.readers.run(|store| job.run(store)).await;
-    thread.executor.borrow_mut().add_scanned(scanned.unwrap_or_default());
+    thread.executor.borrow_mut().listings.add_scanned(scanned.unwrap_or_default());
 }
 
 fn spawn(

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use planted::Bug;
-use ring::RingRange;
 use router_protocol::wakeup::Wakeup;
 use shard_api::view::AbandonedTransaction;
 use shell::clock::since_boot;
@@ -13,11 +12,11 @@ use transactions::{Abandoned, TransactionId, Wake};
 
 use crate::executor::check::check_point;
 use crate::executor::locks::LockWaiter;
-use crate::executor::{Executor, RangeTable};
+use crate::executor::{Listings, RangeTable, ShardState};
 
-impl Executor {
+impl ShardState {
     /// Ends the tickets in ranges that are no longer served, and loads the records of new ranges.
-    pub(super) fn update_locks(&mut self, previous: &RangeTable) {
+    pub(super) fn update_locks(&mut self, listings: &mut Listings, previous: &RangeTable) {
         let table = &self.range_table;
         let has_new_placement =
             (previous.closed, previous.colocated) != (table.closed, table.colocated);
@@ -31,7 +30,7 @@ impl Executor {
         let gained = owned.subtract(&previous.ranges.ranges());
         locks.unlisted = locks.unlisted.intersection(&owned).union(&gained);
         if has_new_placement {
-            self.drop_all_snapshots();
+            listings.drop_all_snapshots();
         }
         self.load_records();
         let damaged = self.locks.participant.damaged();
@@ -143,17 +142,6 @@ impl Executor {
             Wake::Attempt(id) => (waiter, Wakeup::Transaction(id.0)),
             Wake::Key(point) => (waiter, Wakeup::Slot(point.slot().start())),
         })
-    }
-
-    /// Forgets a connection that has closed. Its router may have crashed, so nobody should wait for
-    /// its transactions.
-    pub(crate) fn forget_connection(&mut self, id: u64) {
-        self.locks.unblock(id, RingRange::FULL);
-        self.data.writer.receipts().disconnect(id);
-        self.drop_unused_snapshots(Some(id), since_boot());
-        if self.locks.participant.disconnect(LockWaiter::Router(id)) {
-            self.report_transactions(since_boot());
-        }
     }
 }
 

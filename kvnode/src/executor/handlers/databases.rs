@@ -6,22 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use commands::ShardSession;
-use resp::Command;
-use ring::{Feature, RangeSet, RingRange};
+use ring::{Feature, RingRange};
 use router_protocol::RangeRefusal;
 use router_protocol::listing::ListRequest;
 use shell::clock::since_boot;
 use store::{Scope, Snapshot, StoreError};
-use transactions::units::Step;
 use transactions::{DatabaseLock, List, Listed, Response, Ticket, TransactionId};
 
 use super::counts::{Counter, KnownCounts};
 use super::listing::{kind_of, listed};
 use super::scanned::ScanJob;
-use super::steps::decode_unit;
 use super::transact::Prefetch;
-use crate::executor::check::check_point;
-use crate::executor::{Executor, NotRun};
+use crate::executor::keys::check_served;
+use crate::executor::{Listings, NotRun, RangeTable, ShardState};
 
 /// The most snapshots for listings. The engine's others are for backups.
 const MAX_SNAPSHOTS: usize = 2;
@@ -71,56 +68,31 @@ impl SnapshotJob {
     }
 }
 
-impl Executor {
-    /// Checks that this shard can vouch for all keys that some databases have in `ranges`.
-    pub(super) fn check_database_lock(
-        &self,
-        lock: DatabaseLock,
-        ranges: &[RingRange],
-    ) -> Result<(), NotRun> {
-        if !self.range_table.version.allows(Feature::DatabaseLocks) {
-            return Err(NEEDS_VERSION.into());
-        }
-        self.check_served(&ranges.iter().copied().collect())?;
-        ranges.iter().try_for_each(|range| self.locks.check_readable(*range))?;
-        // For a moment, a key that is being renamed exists under both names.
-        match self.renames.locked_in(lock.databases).filter(|_| !lock.is_exclusive) {
-            Some(point) => Err(NotRun::Refused(RangeRefusal::Frozen(point.slot()))),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that no point of `ranges` is frozen or has another owner.
-    pub(super) fn check_served(&self, ranges: &RangeSet) -> Result<(), NotRun> {
-        let Some(unserved) = ranges.subtract(&self.range_table.served()).iter().next() else {
-            return Ok(());
-        };
-        check_point(&self.range_table, unserved.start()).map(drop).map_err(NotRun::Refused)
-    }
-
+impl Listings {
     /// Runs the step SNAPSHOT. The grant of the lock has waited until all earlier writes were
     /// released, so the snapshot contains them.
     pub(super) fn take_snapshot(
         &mut self,
+        state: &mut ShardState,
         session: &ShardSession,
         id: TransactionId,
         ticket: Ticket,
         at_ms: u64,
     ) -> Result<Response, NotRun> {
-        if self.locks.participant.take_database_lock(id, ticket).is_none() {
+        if state.locks.participant.take_database_lock(id, ticket).is_none() {
             return Ok(Response::Revoked);
         }
         if self.snapshots.pinned.len() >= MAX_SNAPSHOTS {
             return Ok(Response::NoSnapshot);
         }
         let counter =
-            Counter::new(self.snapshots.counts.clone(), self.store().write_counts()).into();
-        let snapshot = match self.store().snapshot() {
+            Counter::new(self.snapshots.counts.clone(), state.store().write_counts()).into();
+        let snapshot = match state.store().snapshot() {
             Err(StoreError::TooManySnapshots) => return Ok(Response::NoSnapshot),
             snapshot => Arc::new(snapshot?),
         };
         // A clock that is ahead must not make keys expire early on this shard.
-        let at_ms = at_ms.min(self.now_ms());
+        let at_ms = at_ms.min(state.now_ms());
         let connection = session.client.id();
         let pinned =
             Pinned { snapshot, counter, at_ms, connection, used_at: since_boot(), done: None };
@@ -131,6 +103,7 @@ impl Executor {
     /// Runs the step LIST on an attempt's snapshot.
     pub(super) fn list_snapshot(
         &mut self,
+        range_table: &RangeTable,
         prefetch: Prefetch,
         id: TransactionId,
         list: List,
@@ -145,24 +118,25 @@ impl Executor {
             return Err(NotRun::Cold(Vec::new()));
         }
         kind_of(&list.filter)?;
-        let Some(job) = self.snapshot_job(id, list) else { return Ok(Response::Revoked) };
+        let Some(job) = self.snapshot_job(range_table, id, list) else {
+            return Ok(Response::Revoked);
+        };
         job.try_run().map(Response::Listed)
     }
 
-    /// Returns the job for a router's command, if that lists the keys of a snapshot.
-    pub(crate) fn plan_snapshot_listing(&self, command: &Command) -> Option<SnapshotJob> {
-        let (id, Step::List(list)) = decode_unit(command)? else { return None };
-        self.snapshot_job(id, list).filter(|_| command.name_is("RINGKV.TXN"))
-    }
-
-    fn snapshot_job(&self, id: TransactionId, list: List) -> Option<SnapshotJob> {
+    pub(super) fn snapshot_job(
+        &self,
+        range_table: &RangeTable,
+        id: TransactionId,
+        list: List,
+    ) -> Option<SnapshotJob> {
         let Pinned { snapshot, counter, at_ms, .. } = self.snapshots.pinned.get(&id)?;
         let (database, ranges) = (list.filter.database, list.ranges.clone());
         let scan = ScanJob {
             request: ListRequest { ranges, max_examined: list.max_keys, max_found: usize::MAX },
             kind: kind_of(&list.filter).ok()?,
-            hash: self.range_table.key_hash(database),
-            slot: self.range_table.slot_of(Scope::Database(database)),
+            hash: range_table.key_hash(database),
+            slot: range_table.slot_of(Scope::Database(database)),
             now_ms: *at_ms,
         };
         Some(SnapshotJob {
@@ -206,5 +180,23 @@ impl Executor {
         if !dropped.is_empty() && self.scans_elsewhere() {
             shell::blocking::start(move || drop(dropped));
         }
+    }
+}
+
+/// Checks that this shard can vouch for all keys that some databases have in `ranges`.
+pub(super) fn check_database_lock(
+    state: &ShardState,
+    lock: DatabaseLock,
+    ranges: &[RingRange],
+) -> Result<(), NotRun> {
+    if !state.range_table.version.allows(Feature::DatabaseLocks) {
+        return Err(NEEDS_VERSION.into());
+    }
+    check_served(&state.range_table, &ranges.iter().copied().collect())?;
+    ranges.iter().try_for_each(|range| state.locks.check_readable(*range))?;
+    // For a moment, a key that is being renamed exists under both names.
+    match state.renames.locked_in(lock.databases).filter(|_| !lock.is_exclusive) {
+        Some(point) => Err(NotRun::Refused(RangeRefusal::Frozen(point.slot()))),
+        None => Ok(()),
     }
 }

@@ -17,11 +17,11 @@ use runner::Limits;
 use store::{BatchNo, RecordKey};
 use transactions::{Filter, List, Listed, MAX_LISTED_BYTES};
 
-use super::range::{ChunkResult, MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk};
+use super::range::{ChunkResult, MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk, try_chunk};
 use super::reach::Reach;
 use super::transact::Invocation;
 use crate::executor::keys::Guards;
-use crate::executor::{CommandOutcome, Executor, NotRun, Prefetch, Transaction};
+use crate::executor::{CommandOutcome, Listings, NotRun, Prefetch, ShardState, Transaction};
 
 /// RANDOMKEY examines this many records at a time, because the nearest may have expired.
 const RANDOM_KEY_RECORDS: usize = 32;
@@ -140,52 +140,54 @@ impl Listing<'_, '_> {
     }
 }
 
-impl Executor {
-    /// Runs a router's LIST step. Also returns the batch that the response depends on.
-    pub(super) fn list_ranges(
-        &mut self,
-        session: &ShardSession,
-        List { filter, ranges, max_keys }: List,
-    ) -> Result<(Listed, BatchNo), NotRun> {
-        let hash = self.range_table.key_hash(filter.database);
-        let kind = kind_of(&filter)?;
-        let request = ListRequest { ranges, max_examined: max_keys, max_found: usize::MAX };
-        let (found, depends_on) = match self.visit_ranges(session, filter.database, &request, kind)
-        {
+/// Runs a router's LIST step. Also returns the batch that the response depends on.
+pub(super) fn list_ranges(
+    state: &mut ShardState,
+    listings: &mut Listings,
+    session: &ShardSession,
+    List { filter, ranges, max_keys }: List,
+) -> Result<(Listed, BatchNo), NotRun> {
+    let hash = state.range_table.key_hash(filter.database);
+    let kind = kind_of(&filter)?;
+    let request = ListRequest { ranges, max_examined: max_keys, max_found: usize::MAX };
+    let (found, depends_on) =
+        match visit_served_ranges(state, listings, session, filter.database, &request, kind) {
             Err(NotRun::Locked(_)) => {
                 let next = request.ranges.first().map(RingRange::start);
                 return Ok((Listed { next, ..Listed::default() }, 0));
             }
             result => result?,
         };
-        Ok((listed(hash, found), depends_on))
-    }
+    Ok((listed(hash, found), depends_on))
+}
 
-    /// Runs RINGKV.LIST.
-    pub(super) fn list(
-        &mut self,
-        session: &ShardSession,
-        Invocation { context: RequestContext { database, .. }, prefetch, .. }: Invocation,
-        command: &Command,
-    ) -> Result<CommandOutcome, NotRun> {
-        let (request, kind) = parse_list(command)?;
-        if prefetch == Prefetch::NotStarted && self.scans_elsewhere() {
-            return Err(NotRun::Cold(Vec::new()));
-        }
-        let (found, depends_on) = self.visit_ranges(session, database, &request, kind)?;
-        Ok(CommandOutcome::Reply(found.into_reply(), depends_on))
+/// Runs RINGKV.LIST.
+pub(super) fn list(
+    state: &mut ShardState,
+    listings: &mut Listings,
+    session: &ShardSession,
+    Invocation { context: RequestContext { database, .. }, prefetch, .. }: Invocation,
+    command: &Command,
+) -> Result<CommandOutcome, NotRun> {
+    let (request, kind) = parse_list(command)?;
+    if prefetch == Prefetch::NotStarted && listings.scans_elsewhere() {
+        return Err(NotRun::Cold(Vec::new()));
     }
+    let (found, depends_on) =
+        visit_served_ranges(state, listings, session, database, &request, kind)?;
+    Ok(CommandOutcome::Reply(found.into_reply(), depends_on))
+}
 
-    fn visit_ranges(
-        &mut self,
-        session: &ShardSession,
-        database: u8,
-        request: &ListRequest,
-        kind: ChunkKind,
-    ) -> Result<(ListReply, BatchNo), NotRun> {
-        let hash = self.range_table.key_hash(database);
-        visit_ranges(request, kind, hash, |chunk| self.try_chunk(session, database, chunk))
-    }
+fn visit_served_ranges(
+    state: &mut ShardState,
+    listings: &mut Listings,
+    session: &ShardSession,
+    database: u8,
+    request: &ListRequest,
+    kind: ChunkKind,
+) -> Result<(ListReply, BatchNo), NotRun> {
+    let hash = state.range_table.key_hash(database);
+    visit_ranges(request, kind, hash, |chunk| try_chunk(state, listings, session, database, chunk))
 }
 
 pub(super) fn kind_of(filter: &Filter) -> Result<ChunkKind, NotRun> {

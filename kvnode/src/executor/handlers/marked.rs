@@ -30,26 +30,25 @@ impl Executor {
         let header = header.ok_or(NOT_ALLOWED)?;
         // The first round has counted the lookups, and has reported the misses.
         let is_repeat = header.is_repeat;
-        let lookups = self.data.stats.lookups;
-        let classes = self.data.broker.notified_classes;
+        let data = &mut self.state.data;
+        let (lookups, classes) = (data.stats.lookups, data.broker.notified_classes);
         if is_repeat {
-            self.data.broker.notified_classes = classes.without(EventClasses::KEY_MISS);
+            data.broker.notified_classes = classes.without(EventClasses::KEY_MISS);
         }
-        self.data.earliest_expiry_ms = u64::MAX;
+        data.earliest_expiry_ms = u64::MAX;
         let outcome = self.run_with_key_buffer(keys, session, invocation, command, spec);
+        let data = &mut self.state.data;
         if is_repeat {
-            self.data.broker.notified_classes = classes;
-            self.data.stats.lookups.hits = lookups.hits;
-            self.data.stats.lookups.misses = lookups.misses;
+            data.broker.notified_classes = classes;
+            (data.stats.lookups.hits, data.stats.lookups.misses) = (lookups.hits, lookups.misses);
         }
         let Ok(CommandOutcome::Reply(result, batch)) = outcome else { return outcome };
         let mark = header.since.map_or_else(|| header.point.0.try_into().unwrap_or(0), u64::from);
         // Keys with one expiry time must vanish together, whichever shard's clock is ahead.
-        let expires_soon = self.data.earliest_expiry_ms != u64::MAX
-            && self.data.earliest_expiry_ms
-                <= self.data.clock.expiry_now() + MAX_SKEW_MICROS / 1_000;
+        let expires_soon = data.earliest_expiry_ms != u64::MAX
+            && data.earliest_expiry_ms <= data.clock.expiry_now() + MAX_SKEW_MICROS / 1_000;
         // This comes after the read, whose removal of an expired key is a change too.
-        let marks = self.data.writer.marks();
+        let marks = data.writer.marks();
         let is_latest = marks.is_latest(mark);
         let has_changed = expires_soon
             || !is_latest && !marks.are_unchanged(mark, keys.iter().map(RecordKey::point));

@@ -13,14 +13,16 @@ use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::Point;
 use router_protocol::settings::Closed;
-use runner::{Call, Limits, MAX_SKEW_MICROS, role_of};
+use runner::{Call, Limits, MAX_SKEW_MICROS, Scripts, role_of};
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::units::{Answer, Decline, Executed, Part, VOTING_PERIOD, Vote};
 use transactions::{Access, PubSubCommand, Response, TransactionId, Turn, Write};
 
 use super::backend::ShardBackend;
+use super::ballot::{may_vote, own_session, voted_answer};
 use super::reach::Reach;
+use super::receipts::{admits_receipts, store_receipts};
 use super::timing::is_quick;
 use super::transact::Prefetch;
 use crate::executor::check::check_point;
@@ -28,7 +30,7 @@ use crate::executor::eviction::check_room;
 use crate::executor::keys::Guards;
 use crate::executor::locks::LockWaiter;
 use crate::executor::transaction::{OnCold, Transaction};
-use crate::executor::{CommandOutcome, DISK_FULL, Executor, NotRun, messaging};
+use crate::executor::{CommandOutcome, DISK_FULL, NotRun, ShardState, messaging};
 use plan::Plan;
 use replies::Replies;
 
@@ -80,224 +82,206 @@ struct Staged {
     events: Vec<PubSubCommand>,
 }
 
-impl Executor {
-    /// Runs the step RUN.
-    pub(super) fn run_part(
-        &mut self,
-        session: &ShardSession,
-        prefetch: Prefetch,
-        id: TransactionId,
-        part: Part,
-    ) -> Result<CommandOutcome, NotRun> {
-        let needs_fsync = part.is_atomic && part.roster.members.len() > 1;
-        let is_large = part.ticket.is_some();
-        let plan = Plan::of(&part, &self.range_table);
-        let voted = plan
-            .as_ref()
-            .ok_or(UNFIT)
-            .and_then(|it| self.try_vote(session, prefetch, id, part, it));
-        let now_ms = self.data.clock.expiry_now();
-        let (answer, batch) = match voted {
-            Ok(results) => (self.voted(id, now_ms, results), self.data.writer.last_batch()),
-            Err(Obstacle::Failed(error)) if is_large => return Err(NotRun::Failed(error)),
-            Err(Obstacle::Failed(_)) => (Answer::Declined { now_ms, reason: Decline::Unfit }, 0),
-            Err(Obstacle::Declined(reason)) => (Answer::Declined { now_ms, reason }, 0),
-            Err(Obstacle::Queued) => return Ok(CommandOutcome::Parked(id.0)),
-            Err(Obstacle::Held(reason)) => return Err(reason),
-        };
-        self.locks.participant.end_part(id);
-        let locks = plan.map(|plan| plan.locks).unwrap_or_default();
-        let nominations = self.locks.participant.nominations_of(&locks, since_boot());
-        let reply = Reply::Bulk(Response::Unit(answer).encode_after(nominations));
-        Ok(match batch {
-            _ if planted::is(Bug::VoteBeforeCommit) => CommandOutcome::Reply(reply, 0),
-            1.. if needs_fsync => CommandOutcome::ReplyWhenDurable(reply, batch),
-            _ => CommandOutcome::Reply(reply, batch),
-        })
-    }
+/// Runs the step RUN.
+pub(super) fn run_part(
+    state: &mut ShardState,
+    scripts: &mut Scripts,
+    session: &ShardSession,
+    prefetch: Prefetch,
+    id: TransactionId,
+    part: Part,
+) -> Result<CommandOutcome, NotRun> {
+    let needs_fsync = part.is_atomic && part.roster.members.len() > 1;
+    let is_large = part.ticket.is_some();
+    let plan = Plan::of(&part, &state.range_table);
+    let voted = plan
+        .as_ref()
+        .ok_or(UNFIT)
+        .and_then(|it| try_vote(state, scripts, session, prefetch, id, part, it));
+    let now_ms = state.data.clock.expiry_now();
+    let (answer, batch) = match voted {
+        Ok(results) => (voted_answer(state, id, now_ms, results), state.data.writer.last_batch()),
+        Err(Obstacle::Failed(error)) if is_large => return Err(NotRun::Failed(error)),
+        Err(Obstacle::Failed(_)) => (Answer::Declined { now_ms, reason: Decline::Unfit }, 0),
+        Err(Obstacle::Declined(reason)) => (Answer::Declined { now_ms, reason }, 0),
+        Err(Obstacle::Queued) => return Ok(CommandOutcome::Parked(id.0)),
+        Err(Obstacle::Held(reason)) => return Err(reason),
+    };
+    state.locks.participant.end_part(id);
+    let locks = plan.map(|plan| plan.locks).unwrap_or_default();
+    let nominations = state.locks.participant.nominations_of(&locks, since_boot());
+    let reply = Reply::Bulk(Response::Unit(answer).encode_after(nominations));
+    Ok(match batch {
+        _ if planted::is(Bug::VoteBeforeCommit) => CommandOutcome::Reply(reply, 0),
+        1.. if needs_fsync => CommandOutcome::ReplyWhenDurable(reply, batch),
+        _ => CommandOutcome::Reply(reply, batch),
+    })
+}
 
-    fn try_vote(
-        &mut self,
-        session: &ShardSession,
-        prefetch: Prefetch,
-        id: TransactionId,
-        part: Part,
-        plan: &Plan,
-    ) -> Result<Vec<Executed>, Obstacle> {
-        self.check_admission(session)?;
-        self.check_backlog()?;
-        let own_session = self.own_session(session, &part.roster).ok_or(UNFIT)?;
-        let now_ms = self.now_ms();
-        check_deadline(&part, now_ms)?;
-        self.check_part(&part, plan)?;
-        self.revoke_read_locks(None);
-        let (waiter, started) = (LockWaiter::of(session), since_boot());
-        let participant = &mut self.locks.participant;
-        let database_lock = part.ticket.and_then(|ticket| participant.database_lock_of(id, ticket));
-        let turn = match database_lock {
-            Some(lock) if plan.is_within(lock) => Turn::Run,
-            _ if part.ticket.is_some() => Turn::GiveUp,
-            _ => participant.admit_part(id, &part, (&plan.locks, plan.access), waiter, started),
-        };
-        match turn {
-            Turn::Run => {}
-            Turn::Wait => return Err(Obstacle::Queued),
-            Turn::GiveUp => return Err(Obstacle::Declined(Decline::Conflict)),
-        }
-        // A clock that is ahead must not make keys expire early on this shard.
-        let now_ms = if part.ticket.is_some() { now_ms.min(part.deadline_ms) } else { now_ms };
-        let staged = self.stage_part(prefetch, &part, plan, now_ms);
-        let is_alone = part.roster.members.len() == 1;
-        let mut receipts = Vec::new();
-        if let Ok(Staged { results, .. }) = &staged {
-            let replies = || results.iter().map(|it| &it.reply);
-            receipts.extend(part.receipts.into_iter().map(|it| it.complete(replies())));
-        }
-        self.store_receipts(receipts.extract_if(.., |_| is_alone));
-        self.finish_publishing(is_alone && staged.is_ok());
-        let Staged { results, writes, events } = staged?;
-        if let Some(ticket) = part.ticket {
-            self.locks.participant.take_database_lock(id, ticket);
-        }
-        for (context, call) in plan.calls() {
-            self.metrics.count_command(Some(call.spec.kind));
-            self.traffic.record(context.database, call.keys);
-        }
-        if !is_alone {
-            let (locks, messages) = (plan.other_locks(&writes), [plan.messages(), events].concat());
-            let access = Access { writes: plan.access.writes || !writes.is_empty(), ..plan.access };
-            let vote = Vote {
-                writes,
-                locks,
-                messages,
-                access,
-                database_lock,
-                receipts,
-                ..Vote::default()
-            };
-            // The other parts of a large request may take much longer.
-            let delay = part.patience.min(MAX_RECOVERY_DELAY);
-            let since = if part.ticket.is_some() { since_boot() + delay } else { started };
-            let log = self.data.writer.votes();
-            self.locks.participant.vote(log, id, (part.roster, vote), (waiter, own_session), since);
-        }
-        Ok(results)
+fn try_vote(
+    state: &mut ShardState,
+    scripts: &mut Scripts,
+    session: &ShardSession,
+    prefetch: Prefetch,
+    id: TransactionId,
+    part: Part,
+    plan: &Plan,
+) -> Result<Vec<Executed>, Obstacle> {
+    state.check_admission(session)?;
+    state.check_backlog()?;
+    let own_session = own_session(state, session, &part.roster).ok_or(UNFIT)?;
+    let now_ms = state.now_ms();
+    check_deadline(&part, now_ms)?;
+    check_part(state, &part, plan)?;
+    state.revoke_read_locks(None);
+    let (waiter, started) = (LockWaiter::of(session), since_boot());
+    let participant = &mut state.locks.participant;
+    let database_lock = part.ticket.and_then(|ticket| participant.database_lock_of(id, ticket));
+    let turn = match database_lock {
+        Some(lock) if plan.is_within(lock) => Turn::Run,
+        _ if part.ticket.is_some() => Turn::GiveUp,
+        _ => participant.admit_part(id, &part, (&plan.locks, plan.access), waiter, started),
+    };
+    match turn {
+        Turn::Run => {}
+        Turn::Wait => return Err(Obstacle::Queued),
+        Turn::GiveUp => return Err(Obstacle::Declined(Decline::Conflict)),
     }
+    // A clock that is ahead must not make keys expire early on this shard.
+    let now_ms = if part.ticket.is_some() { now_ms.min(part.deadline_ms) } else { now_ms };
+    let staged = stage_part(state, scripts, prefetch, &part, plan, now_ms);
+    let is_alone = part.roster.members.len() == 1;
+    let mut receipts = Vec::new();
+    if let Ok(Staged { results, .. }) = &staged {
+        let replies = || results.iter().map(|it| &it.reply);
+        receipts.extend(part.receipts.into_iter().map(|it| it.complete(replies())));
+    }
+    store_receipts(&mut state.data, receipts.extract_if(.., |_| is_alone));
+    state.finish_publishing(is_alone && staged.is_ok());
+    let Staged { results, writes, events } = staged?;
+    if let Some(ticket) = part.ticket {
+        state.locks.participant.take_database_lock(id, ticket);
+    }
+    for (context, call) in plan.calls() {
+        state.metrics.count_command(Some(call.spec.kind));
+        state.traffic.record(context.database, call.keys);
+    }
+    if !is_alone {
+        let (locks, messages) = (plan.other_locks(&writes), [plan.messages(), events].concat());
+        let access = Access { writes: plan.access.writes || !writes.is_empty(), ..plan.access };
+        let vote =
+            Vote { writes, locks, messages, access, database_lock, receipts, ..Vote::default() };
+        // The other parts of a large request may take much longer.
+        let delay = part.patience.min(MAX_RECOVERY_DELAY);
+        let since = if part.ticket.is_some() { since_boot() + delay } else { started };
+        let log = state.data.writer.votes();
+        state.locks.participant.vote(log, id, (part.roster, vote), (waiter, own_session), since);
+    }
+    Ok(results)
+}
 
-    /// Runs the checks that do not depend on locks or records.
-    fn check_part(&mut self, part: &Part, plan: &Plan) -> Result<(), Obstacle> {
-        if part.roster.members.len() > 1 {
-            let points = plan.locks.iter().map(|(point, _)| *point);
-            if !self.data.has_space_for(Growth::Incidental) {
-                return Err(CommandError::limit(DISK_FULL).into());
-            }
-            if !self.may_vote(part.ticket.is_none().then_some(points)) {
-                return Err(UNFIT);
-            }
+/// Runs the checks that do not depend on locks or records.
+fn check_part(state: &mut ShardState, part: &Part, plan: &Plan) -> Result<(), Obstacle> {
+    if part.roster.members.len() > 1 {
+        let points = plan.locks.iter().map(|(point, _)| *point);
+        if !state.data.has_space_for(Growth::Incidental) {
+            return Err(CommandError::limit(DISK_FULL).into());
         }
-        if !self.admits_receipts(&part.receipts) {
+        if !may_vote(state, part.ticket.is_none().then_some(points)) {
             return Err(UNFIT);
         }
-        self.check_memory()?;
-        self.limits.check_written_keys(plan.n_written_keys())?;
-        if part.ticket.is_none() && plan.passes_waiters(|key| self.data.waiters.is_awaited(key)) {
-            return Err(UNFIT);
+    }
+    if !admits_receipts(&mut state.data, &part.receipts) {
+        return Err(UNFIT);
+    }
+    state.check_memory()?;
+    state.limits.check_written_keys(plan.n_written_keys())?;
+    if part.ticket.is_none() && plan.passes_waiters(|key| state.data.waiters.is_awaited(key)) {
+        return Err(UNFIT);
+    }
+    for (context, Call { command, spec, keys }) in plan.calls() {
+        state.metrics.supervisor.check_client(context.client)?;
+        if spec.id == Id::Publish {
+            check_point(&state.range_table, Point::MIN).map_err(NotRun::Refused)?;
         }
-        for (context, Call { command, spec, keys }) in plan.calls() {
-            self.metrics.supervisor.check_client(context.client)?;
-            if spec.id == Id::Publish {
-                check_point(&self.range_table, Point::MIN).map_err(NotRun::Refused)?;
-            }
-            // A script's own check would take the writes of earlier commands for the script's.
-            let growth = if spec.is_script() { Growth::Data } else { spec.growth(command) };
-            self.data.check_quota(keys, growth)?;
-            if growth == Growth::Data {
-                check_room(&mut self.data, Some(context.database))?;
-            }
-            if !self.data.has_space_for(growth) && !planted::is(Bug::PartIgnoresFullDisk) {
-                return Err(CommandError::limit(DISK_FULL).into());
-            }
+        // A script's own check would take the writes of earlier commands for the script's.
+        let growth = if spec.is_script() { Growth::Data } else { spec.growth(command) };
+        state.data.check_quota(keys, growth)?;
+        if growth == Growth::Data {
+            check_room(&mut state.data, Some(context.database))?;
         }
-        Ok(())
+        if !state.data.has_space_for(growth) && !planted::is(Bug::PartIgnoresFullDisk) {
+            return Err(CommandError::limit(DISK_FULL).into());
+        }
     }
+    Ok(())
+}
 
-    /// Executes the commands of a part that may have its locks.
-    fn stage_part(
-        &mut self,
-        prefetch: Prefetch,
-        part: &Part,
-        plan: &Plan,
-        now_ms: u64,
-    ) -> Result<Staged, Obstacle> {
-        let on_cold = if prefetch == Prefetch::NotStarted { OnCold::Abandon } else { OnCold::Wait };
-        let Self { data, range_table, captures, renames, locks, scripts, limits, metrics, .. } =
-            self;
-        data.earliest_expiry_ms = u64::MAX;
-        let mut transaction =
-            Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
-        let max_bytes = if part.ticket.is_some() { MAX_LARGE_BYTES } else { MAX_STAGED_BYTES };
-        transaction.stage_part(max_bytes.min(limits.max_atomic_bytes));
-        let mut replies = Replies::new(part.max_reply_bytes.min(limits.max_reply_bytes));
+/// Executes the commands of a part that may have its locks.
+fn stage_part(
+    state: &mut ShardState,
+    scripts: &mut Scripts,
+    prefetch: Prefetch,
+    part: &Part,
+    plan: &Plan,
+    now_ms: u64,
+) -> Result<Staged, Obstacle> {
+    let on_cold = if prefetch == Prefetch::NotStarted { OnCold::Abandon } else { OnCold::Wait };
+    let ShardState { data, range_table, captures, renames, locks, limits, metrics, .. } = state;
+    data.earliest_expiry_ms = u64::MAX;
+    let mut transaction =
+        Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
+    let max_bytes = if part.ticket.is_some() { MAX_LARGE_BYTES } else { MAX_STAGED_BYTES };
+    transaction.stage_part(max_bytes.min(limits.max_atomic_bytes));
+    let mut replies = Replies::new(part.max_reply_bytes.min(limits.max_reply_bytes));
 
-        let result = plan.calls().try_for_each(|(context, call)| {
-            let hash = range_table.key_hash(context.database);
-            let guards =
-                Guards { hash, range_table, captures, renames, locks, blocked_ranges: None };
-            let is_script = call.spec.is_script();
-            let writes = call.spec.kind == Kind::Write && !is_script;
-            let check =
-                if part.ticket.is_some() { Guards::check_for_holder } else { Guards::check };
-            call.keys.iter().try_for_each(|key| check(&guards, key, writes))?;
-            // Woken clients could not get past the lock on the database, so that is given up.
-            locks.check_waiters(call.keys, role_of(call.spec))?;
-            let limits = Limits {
-                documents: part.documents,
-                closed: if context.is_bulk { Closed::NONE } else { limits.closed },
-                max_reply_bytes: replies.n_free_bytes(),
-                allows_prefix: false,
-                ..limits.per_request()
-            };
-            transaction.context = *context;
-            let started = (!is_quick(call.spec.id, call.command))
-                .then(|| metrics.supervisor.start_command(context.user, call.spec.name));
-            let result = if is_script {
-                scripts.start_trial(MAX_SCRIPT_TIME);
-                ShardBackend::with(&mut transaction, guards, Reach::Shard, |backend| {
-                    backend.confine_to(call.keys);
-                    scripts.run(call, backend, limits)
-                })
-            } else if call.spec.id == Id::Publish {
-                let broker = transaction.broker();
-                messaging::stage(Id::Publish, call.command, context, broker, range_table, limits)
-            } else {
-                transaction.run(call, None, limits).map_err(NotRun::Failed)
-            };
-            let time = started.map(|started| metrics.supervisor.finish_command(started));
-            let reply = match result {
-                Ok(reply) => reply,
-                Err(NotRun::Failed(error)) if !error.aborts() => error.into_reply(),
-                Err(NotRun::Escaped) if is_script => {
-                    return Err(Obstacle::Declined(Decline::Script));
-                }
-                Err(reason) => return Err(reason.into()),
-            };
-            transaction.check_limits()?;
-            Ok(replies.push(&reply, time)?)
-        });
-        let is_large_vote = part.ticket.is_some() && part.roster.members.len() > 1;
-        let events = if is_large_vote { transaction.take_events() } else { Vec::new() };
-        let writes = end_staging(transaction, part, result)?;
-        Ok(Staged { results: replies.finish(), writes, events })
-    }
-
-    /// The answer to a part or a ballot that has voted.
-    pub(super) fn voted(&self, id: TransactionId, now_ms: u64, results: Vec<Executed>) -> Answer {
-        let has_listeners = self.locks.participant.vote_of(id).is_some_and(|vote| {
-            !vote.messages.is_empty() && self.data.broker.may_have_subscribers()
-                || vote.writes.iter().any(|(key, _)| self.data.trackers.is_tracked(key))
-        });
-        Answer::Voted { now_ms, results, has_listeners }
-    }
+    let result = plan.calls().try_for_each(|(context, call)| {
+        let hash = range_table.key_hash(context.database);
+        let guards = Guards { hash, range_table, captures, renames, locks, blocked_ranges: None };
+        let is_script = call.spec.is_script();
+        let writes = call.spec.kind == Kind::Write && !is_script;
+        let check = if part.ticket.is_some() { Guards::check_for_holder } else { Guards::check };
+        call.keys.iter().try_for_each(|key| check(&guards, key, writes))?;
+        // Woken clients could not get past the lock on the database, so that is given up.
+        locks.check_waiters(call.keys, role_of(call.spec))?;
+        let limits = Limits {
+            documents: part.documents,
+            closed: if context.is_bulk { Closed::NONE } else { limits.closed },
+            max_reply_bytes: replies.n_free_bytes(),
+            allows_prefix: false,
+            ..limits.per_request()
+        };
+        transaction.context = *context;
+        let started = (!is_quick(call.spec.id, call.command))
+            .then(|| metrics.supervisor.start_command(context.user, call.spec.name));
+        let result = if is_script {
+            scripts.start_trial(MAX_SCRIPT_TIME);
+            ShardBackend::with(&mut transaction, guards, Reach::Shard, |backend| {
+                backend.confine_to(call.keys);
+                scripts.run(call, backend, limits)
+            })
+        } else if call.spec.id == Id::Publish {
+            let broker = transaction.broker();
+            messaging::stage(Id::Publish, call.command, context, broker, range_table, limits)
+        } else {
+            transaction.run(call, None, limits).map_err(NotRun::Failed)
+        };
+        let time = started.map(|started| metrics.supervisor.finish_command(started));
+        let reply = match result {
+            Ok(reply) => reply,
+            Err(NotRun::Failed(error)) if !error.aborts() => error.into_reply(),
+            Err(NotRun::Escaped) if is_script => {
+                return Err(Obstacle::Declined(Decline::Script));
+            }
+            Err(reason) => return Err(reason.into()),
+        };
+        transaction.check_limits()?;
+        Ok(replies.push(&reply, time)?)
+    });
+    let is_large_vote = part.ticket.is_some() && part.roster.members.len() > 1;
+    let events = if is_large_vote { transaction.take_events() } else { Vec::new() };
+    let writes = end_staging(transaction, part, result)?;
+    Ok(Staged { results: replies.finish(), writes, events })
 }
 
 /// Takes the writes of a part whose commands have ended with `result`, unless it must not vote.

@@ -6,9 +6,10 @@ use resp::redis::SCRIPT_DATABASE;
 use ring::{Point, RingRange};
 use store::{BatchNo, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError};
 
+use super::flush::flush;
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
-use crate::executor::{Executor, NotRun, Transaction};
+use crate::executor::{Listings, NotRun, ShardState, Transaction};
 
 /// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
 pub(crate) const MAX_CHUNK_RECORDS: usize = 2_048;
@@ -37,83 +38,82 @@ pub(crate) struct ChunkResult {
     pub(super) awaits_sync: bool,
 }
 
-impl Executor {
-    /// Runs the part of a chunk that lies in the served range containing its start.
-    pub(super) fn try_chunk(
-        &mut self,
-        session: &ShardSession,
-        database: u8,
-        chunk: &Chunk,
-    ) -> Result<ChunkResult, NotRun> {
-        self.check_admission(session)?;
-        let start = chunk.range.start();
-        let served_range = check_unblocked(&self.range_table, session.blocked_ranges(), start)
-            .map_err(NotRun::Refused)?;
-        let scope = scope_of(chunk, database);
-        if let ChunkKind::Flush { more, .. } = &chunk.kind {
-            self.check_backlog()?;
-            // Hiding the other reserved databases would break renames and collections.
-            if database <= SCRIPT_DATABASE {
-                let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
-                return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
-            }
-            check_captures(&self.captures, |ranges| {
-                ranges.intersection(&served_range.into()).iter().next()
-            })?;
+/// Runs the part of a chunk that lies in the served range containing its start.
+pub(super) fn try_chunk(
+    state: &mut ShardState,
+    listings: &mut Listings,
+    session: &ShardSession,
+    database: u8,
+    chunk: &Chunk,
+) -> Result<ChunkResult, NotRun> {
+    state.check_admission(session)?;
+    let start = chunk.range.start();
+    let served_range = check_unblocked(&state.range_table, session.blocked_ranges(), start)
+        .map_err(NotRun::Refused)?;
+    let scope = scope_of(chunk, database);
+    if let ChunkKind::Flush { more, .. } = &chunk.kind {
+        state.check_backlog()?;
+        // Hiding the other reserved databases would break renames and collections.
+        if database <= SCRIPT_DATABASE {
+            let depends_on = flush(state, session, scope, &more.union(&chunk.range.into()))?;
+            return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
         }
-        // Stop at the end of the served range, or before the next range blocked for this router.
-        let blocked_ranges = session.blocked_ranges().iter();
-        let blocked_range = blocked_ranges
-            .map(|blocked_range| blocked_range.start())
-            .find(|blocked_range| *blocked_range > start);
-        let last =
-            served_range.last().min(blocked_range.and_then(Point::previous).unwrap_or(Point::MAX));
-        let range = RingRange::new(start, chunk.range.last().min(last)).unwrap_or(served_range);
-        // A colocated database has no keys outside its slot.
-        let slot = self.range_table.slot_of(scope);
-        let mut done = match range.intersection(&slot.unwrap_or(range)) {
-            Some(range) => self.scan_until_intent(database, range, chunk)?,
-            None => ChunkResult::default(),
-        };
-        if done.next.is_some() {
-            return Ok(done);
-        }
-        if chunk.range.last() > last {
-            done.next = last.next();
-        } else if let ChunkKind::Flush { more, .. } = &chunk.kind {
-            done.next = more.iter().next().map(|range| range.start());
-        }
-        Ok(done)
+        check_captures(&state.captures, |ranges| {
+            ranges.intersection(&served_range.into()).iter().next()
+        })?;
     }
+    // Stop at the end of the served range, or before the next range blocked for this router.
+    let blocked_ranges = session.blocked_ranges().iter();
+    let blocked_range = blocked_ranges
+        .map(|blocked_range| blocked_range.start())
+        .find(|blocked_range| *blocked_range > start);
+    let last =
+        served_range.last().min(blocked_range.and_then(Point::previous).unwrap_or(Point::MAX));
+    let range = RingRange::new(start, chunk.range.last().min(last)).unwrap_or(served_range);
+    // A colocated database has no keys outside its slot.
+    let slot = state.range_table.slot_of(scope);
+    let mut done = match range.intersection(&slot.unwrap_or(range)) {
+        Some(range) => scan_until_intent(state, listings, database, range, chunk)?,
+        None => ChunkResult::default(),
+    };
+    if done.next.is_some() {
+        return Ok(done);
+    }
+    if chunk.range.last() > last {
+        done.next = last.next();
+    } else if let ChunkKind::Flush { more, .. } = &chunk.kind {
+        done.next = more.iter().next().map(|range| range.start());
+    }
+    Ok(done)
+}
 
-    /// Stops before the first key that has an intent, whose client may have its reply already.
-    fn scan_until_intent(
-        &mut self,
-        database: u8,
-        mut range: RingRange,
-        chunk: &Chunk,
-    ) -> Result<ChunkResult, NotRun> {
-        self.locks.check_readable(range)?;
-        if self.locks.participant.locks_database(Some(database), false) {
-            return Err(NotRun::Locked(range.start()));
-        }
-        let keys = self.locks.participant.intent_keys();
-        let keys =
-            keys.filter(|key| range.contains(key.point()) && key.database() == Some(database));
-        let mut stop = None;
-        if let Some(point) = keys.map(RecordKey::point).min() {
-            stop = Some(Point(point.0 >> 64 << 64));
-            let before =
-                stop.and_then(Point::previous).and_then(|last| RingRange::new(range.start(), last));
-            range = before.ok_or(NotRun::Locked(point))?;
-        }
-        let now_ms = self.now_ms();
-        let done = match self.take_scanned(database, range, chunk, now_ms) {
-            Some(done) => done,
-            None => scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?,
-        };
-        Ok(ChunkResult { next: done.next.or(stop), ..done })
+/// Stops before the first key that has an intent, whose client may have its reply already.
+fn scan_until_intent(
+    state: &mut ShardState,
+    listings: &mut Listings,
+    database: u8,
+    mut range: RingRange,
+    chunk: &Chunk,
+) -> Result<ChunkResult, NotRun> {
+    state.locks.check_readable(range)?;
+    if state.locks.participant.locks_database(Some(database), false) {
+        return Err(NotRun::Locked(range.start()));
     }
+    let keys = state.locks.participant.intent_keys();
+    let keys = keys.filter(|key| range.contains(key.point()) && key.database() == Some(database));
+    let mut stop = None;
+    if let Some(point) = keys.map(RecordKey::point).min() {
+        stop = Some(Point(point.0 >> 64 << 64));
+        let before =
+            stop.and_then(Point::previous).and_then(|last| RingRange::new(range.start(), last));
+        range = before.ok_or(NotRun::Locked(point))?;
+    }
+    let now_ms = state.now_ms();
+    let done = match listings.take_scanned(&mut state.data, database, range, chunk, now_ms) {
+        Some(done) => done,
+        None => scan_chunk(&mut state.transaction(now_ms), database, range, chunk)?,
+    };
+    Ok(ChunkResult { next: done.next.or(stop), ..done })
 }
 
 const fn scope_of(chunk: &Chunk, selected: u8) -> Scope {

@@ -10,15 +10,23 @@ use resp::redis::Reply;
 use ring::RangeSet;
 use router_protocol::{Header, RequestContext, attempt, parse_exec};
 use runner::{Call, Limits, Scripts, collect_keys};
-use store::{BatchNo, RecordKey, Store};
+use store::{BatchNo, RecordKey, Scope};
 use transactions::units::{Commands, Step};
 
 use super::backend::ShardBackend;
+use super::databases::SnapshotJob;
+use super::exec::exec;
+use super::invocation;
+use super::listing::parse_list;
 use super::reach::Reach;
-use super::steps::decode_unit;
-use super::transact::{Effects, Invocation, Prefetch};
+use super::receipts::{record_receipt, start_recording};
+use super::scanned::ScanJob;
+use super::steps::{decode_unit, rehearse_step};
+use super::transact::{Effects, Invocation, Prefetch, transact};
 use crate::executor::keys::Guards;
-use crate::executor::{CommandOutcome, Executor, Extent, NotRun, RecordRead, Transaction};
+use crate::executor::{
+    CommandOutcome, Executor, Extent, NotRun, RecordRead, ShardState, Transaction,
+};
 
 /// A script or a write that has needed the values of this many of its keys is expected to need the
 /// others too. Until then only their headers are read, since it may just replace or delete them.
@@ -34,10 +42,6 @@ pub(crate) struct ReadPlan {
 }
 
 impl Executor {
-    pub(crate) const fn store(&self) -> &Store {
-        self.data.writer.store()
-    }
-
     /// If a command needs no records but those of its keys, appends them to `reads` and returns
     /// `true`. Such a command need not be rehearsed.
     pub(crate) fn list_records(
@@ -49,7 +53,8 @@ impl Executor {
         let Some(spec) = valid_spec(command) else { return false };
         let Some(extent) = extent_of_keys(spec.id) else { return false };
         let mut keys = Vec::new();
-        let result = collect_keys(command, spec, self.range_table.key_hash(database), &mut keys);
+        let result =
+            collect_keys(command, spec, self.state.range_table.key_hash(database), &mut keys);
         reads.extend(keys.into_iter().map(|key| RecordRead { key, extent }));
         result.is_ok()
     }
@@ -62,18 +67,25 @@ impl Executor {
         session: &mut ShardSession,
         command: &Command,
     ) -> Option<(Reply, BatchNo)> {
-        self.wake_waiters();
+        self.state.wake_waiters();
         let header = session.header.as_ref();
         let spec = valid_spec(command).filter(|_| header.is_none_or(|it| !it.has_digests))?;
-        let invocation = self.invocation(session, header, spec.id, Prefetch::NotStarted);
-        let recording = self.start_recording(session, spec).ok()?;
+        let invocation = invocation(session, header, spec.id, Prefetch::NotStarted);
+        let recording = start_recording(&mut self.state.data, session, spec).ok()?;
         let is_exec = spec.id == Id::RingkvExec;
         if !is_exec && !matches!(spec.kind, Kind::Read | Kind::Write) {
             return None;
         }
         let outcome = self.timed(&invocation.context, spec, command, |this| {
             if is_exec {
-                this.exec(session, invocation, command)
+                exec(
+                    &mut this.state,
+                    &mut this.scripts,
+                    &mut this.script_cache,
+                    session,
+                    invocation,
+                    command,
+                )
             } else {
                 this.run_keyed(session, invocation, command, spec)
             }
@@ -84,9 +96,9 @@ impl Executor {
             _ => return None,
         };
         if let Some(recording) = recording {
-            self.record(recording, session, &finished.0);
+            record_receipt(&mut self.state.data, recording, session, &finished.0);
         }
-        self.metrics.count_command(Some(super::traffic::kind_of(spec, command)));
+        self.state.metrics.count_command(Some(super::traffic::kind_of(spec, command)));
         Some(finished)
     }
 
@@ -103,47 +115,84 @@ impl Executor {
                 let mut plan = ReadPlan::default();
                 for Commands { context, frames } in part.commands {
                     let commands = Vec::from_iter(frames.iter().filter_map(Command::from_frame));
-                    self.rehearse_all(context, "", &commands, &mut plan);
+                    rehearse_all(
+                        &mut self.state,
+                        &mut self.scripts,
+                        context,
+                        "",
+                        &commands,
+                        &mut plan,
+                    );
                 }
                 return plan;
             }
             Some(Id::RingkvTxn) => {
-                return ReadPlan { cold_reads: self.rehearse_step(command), may_need_more: true };
+                return ReadPlan {
+                    cold_reads: rehearse_step(&mut self.state, command),
+                    may_need_more: true,
+                };
             }
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(command).map(|it| it.2)),
             _ => vec![command.clone()],
         };
         let mut plan = ReadPlan::default();
-        self.rehearse_all(header.context, spec.map_or("", |spec| spec.name), &commands, &mut plan);
+        rehearse_all(
+            &mut self.state,
+            &mut self.scripts,
+            header.context,
+            spec.map_or("", |spec| spec.name),
+            &commands,
+            &mut plan,
+        );
         plan
     }
 
-    /// Adds what the commands of a request called `name` need to `plan`.
-    fn rehearse_all(
-        &mut self,
-        context: RequestContext,
-        name: &'static str,
-        commands: &[Command],
-        plan: &mut ReadPlan,
-    ) {
-        let limits = self.limits.per_request();
-        let started = self.metrics.supervisor.start_command(context.user, name);
-        let outcome = self.transact(
-            Effects::Discarded,
-            Invocation { context, prefetch: Prefetch::NotStarted, reach: Reach::Shard },
-            &RangeSet::default(),
-            None,
-            |transaction, guards, scripts| {
-                plan.may_need_more |= touch_records(commands, transaction, guards, scripts, limits);
-                Ok(())
-            },
-        );
-        self.metrics.supervisor.finish_command(started);
-        if let Err(NotRun::Cold(reads)) = outcome {
-            plan.cold_reads.extend(reads);
-            plan.cold_reads.sort_unstable();
-            plan.cold_reads.dedup();
-        }
+    /// Returns the job for a router's command, if that lists or counts keys.
+    pub(crate) fn plan_listing(&mut self, database: u8, command: &Command) -> Option<ScanJob> {
+        lookup(command.name()).filter(|spec| spec.id == Id::RingkvList)?;
+        let (request, kind) = parse_list(command).ok()?;
+        let hash = self.state.range_table.key_hash(database);
+        let slot = self.state.range_table.slot_of(Scope::Database(database));
+        Some(ScanJob { request, kind, hash, slot, now_ms: self.state.now_ms() })
+    }
+
+    /// Returns the job for a router's command, if that lists the keys of a snapshot.
+    pub(crate) fn plan_snapshot_listing(&self, command: &Command) -> Option<SnapshotJob> {
+        let (id, Step::List(list)) = decode_unit(command)? else { return None };
+        self.listings
+            .snapshot_job(&self.state.range_table, id, list)
+            .filter(|_| command.name_is("RINGKV.TXN"))
+    }
+}
+
+/// Adds what the commands of a request called `name` need to `plan`.
+fn rehearse_all(
+    state: &mut ShardState,
+    scripts: &mut Scripts,
+    context: RequestContext,
+    name: &'static str,
+    commands: &[Command],
+    plan: &mut ReadPlan,
+) {
+    let limits = state.limits.per_request();
+    let started = state.metrics.supervisor.start_command(context.user, name);
+    let outcome = transact(
+        state,
+        scripts,
+        Effects::Discarded,
+        Invocation { context, prefetch: Prefetch::NotStarted, reach: Reach::Shard },
+        &RangeSet::default(),
+        None,
+        |transaction, guards, scripts| {
+            plan.may_need_more |= touch_records(commands, transaction, guards, scripts, limits);
+            Ok(())
+        },
+    );
+    state.metrics.supervisor.finish_command(started);
+    if let Err(NotRun::Cold(reads)) = outcome {
+        plan.cold_reads.extend(reads);
+        plan.cold_reads.sort_unstable();
+        plan.cold_reads.dedup();
     }
 }
 

@@ -18,7 +18,7 @@ use store::{Record, RecordKey, Scope, StoreError};
 
 use crate::executor::keys::Guards;
 use crate::executor::rename_index::INTENTS_DATABASE;
-use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
+use crate::executor::{CommandOutcome, NotRun, ShardState, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
@@ -30,169 +30,167 @@ const RENAME_FROM: EventName = (EventClasses::GENERIC, "rename_from");
 const RENAME_TO: EventName = (EventClasses::GENERIC, "rename_to");
 const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 
-impl Executor {
-    pub(super) fn rename(
-        &mut self,
-        session: &ShardSession,
-        database: u8,
-        command: &Command,
-    ) -> Result<CommandOutcome, NotRun> {
-        let request = Request::parse(command, database).ok_or(MALFORMED)?;
-        self.check_admission(session)?;
-        request.keys().into_iter().try_for_each(check_key_length).map_err(CommandError::limit)?;
-        let [name, other] = request.keys();
-        let hash = self.range_table.key_hash(database);
-        let key = RecordKey::of(hash, name);
-        if request.step == Step::Try {
-            return self.rename_locally(session, database, &key, &RecordKey::of(hash, other));
-        }
-        if hash.is_colocated() {
-            // The attempt began before the database was colocated. The next one needs no intents.
-            return Ok(CommandOutcome::Reply(StepReply::No.into_reply(), 0));
-        }
-        let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
-        // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
-        let guards = Guards { blocked_ranges: None, ..self.guards(session, database) };
-        guards.check_served(&key, true)?;
-        guards.check_served(&record_key, true)?;
-        guards.check_unlocked(&key, true)?;
-        // A reader that still saw this key could otherwise find the value under both names.
-        self.locks.participant.note_written(key.point(), None);
-        let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
-        self.check_capacity(growth)?;
+pub(super) fn rename(
+    state: &mut ShardState,
+    session: &ShardSession,
+    database: u8,
+    command: &Command,
+) -> Result<CommandOutcome, NotRun> {
+    let request = Request::parse(command, database).ok_or(MALFORMED)?;
+    state.check_admission(session)?;
+    request.keys().into_iter().try_for_each(check_key_length).map_err(CommandError::limit)?;
+    let [name, other] = request.keys();
+    let hash = state.range_table.key_hash(database);
+    let key = RecordKey::of(hash, name);
+    if request.step == Step::Try {
+        return rename_locally(state, session, database, &key, &RecordKey::of(hash, other));
+    }
+    if hash.is_colocated() {
+        // The attempt began before the database was colocated. The next one needs no intents.
+        return Ok(CommandOutcome::Reply(StepReply::No.into_reply(), 0));
+    }
+    let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
+    // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
+    let guards = Guards { blocked_ranges: None, ..state.guards(session, database) };
+    guards.check_served(&key, true)?;
+    guards.check_served(&record_key, true)?;
+    guards.check_unlocked(&key, true)?;
+    // A reader that still saw this key could otherwise find the value under both names.
+    state.locks.participant.note_written(key.point(), None);
+    let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
+    state.check_capacity(growth)?;
 
-        let now_ms = self.now_ms();
-        let max_bytes = self.limits.max_value_bytes;
-        let mut transaction = self.transaction(now_ms);
-        let before = load_intents(&mut transaction, &record_key)?;
+    let now_ms = state.now_ms();
+    let max_bytes = state.limits.max_value_bytes;
+    let mut transaction = state.transaction(now_ms);
+    let before = load_intents(&mut transaction, &record_key)?;
+    let mut intents = before.clone();
+    let current = current_record(&mut transaction, &key, &request.step, max_bytes)?;
+    let staging = RecordKey::page(PageRange::new(key.point(), request.rename.id), u64::MAX);
+    if request.step == Step::Resolve && transaction.load(&staging)?.is_some() {
+        transaction.remove(&staging);
+    }
+    let effect = intents.apply(&request, current, now_ms);
+    let event = event_of(&effect);
+    let reply = match effect {
+        Effect::Wait => return Err(state.guards(session, database).lock_refusal(key.point())),
+        Effect::Reply(reply) => reply,
+        Effect::Write(record) => {
+            store_flat(&mut transaction, &key, decode(record).ok_or(MALFORMED)?)?;
+            StepReply::Yes
+        }
+        Effect::Read(offset) => {
+            let entry = transaction.load(&key)?.ok_or(MALFORMED)?;
+            let part =
+                read_part(&mut transaction, &key, &entry, offset, max_bytes.min(PART_BYTES))?;
+            StepReply::Part { record: encode(part.entry), next: part.next }
+        }
+        Effect::Stage(part) => stage(&mut transaction, &staging, part, None)?,
+        Effect::Install(part) => stage(&mut transaction, &staging, part, Some(&key))?,
+        Effect::Delete => {
+            transaction.remove(&key);
+            StepReply::Yes
+        }
+    };
+    event.into_iter().for_each(|event| notify(&mut transaction, event, &key));
+    if intents != before {
+        store_intents(&mut transaction, &record_key, &intents);
+        state.renames.set(&record_key, intents);
+    }
+    Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), state.data.writer.last_batch()))
+}
+
+/// Aborts the renames to keys that are being flushed. Their routers may already hold the
+/// values, which would reappear after the flush.
+pub(super) fn abort_renames(state: &mut ShardState, scope: Scope, ranges: &RangeSet) {
+    let mut changed = Vec::new();
+    for (key, before) in state.renames.iter().filter(|(key, _)| ranges.contains(key.point())) {
         let mut intents = before.clone();
-        let current = current_record(&mut transaction, &key, &request.step, max_bytes)?;
-        let staging = RecordKey::page(PageRange::new(key.point(), request.rename.id), u64::MAX);
-        if request.step == Step::Resolve && transaction.load(&staging)?.is_some() {
-            transaction.remove(&staging);
+        intents.abort(|rename| scope.includes(rename.database, &rename.target));
+        if intents != *before {
+            changed.push((key.clone(), intents));
         }
-        let effect = intents.apply(&request, current, now_ms);
-        let event = event_of(&effect);
-        let reply = match effect {
-            Effect::Wait => return Err(self.guards(session, database).lock_refusal(key.point())),
-            Effect::Reply(reply) => reply,
-            Effect::Write(record) => {
-                store_flat(&mut transaction, &key, decode(record).ok_or(MALFORMED)?)?;
+    }
+    for (key, intents) in changed {
+        store_intents(&mut state.transaction(0), &key, &intents);
+        state.renames.set(&key, intents);
+    }
+}
+
+/// Renames in one step if both keys are on this shard, and there is not too much to copy.
+fn rename_locally(
+    state: &mut ShardState,
+    session: &ShardSession,
+    database: u8,
+    source: &RecordKey,
+    target: &RecordKey,
+) -> Result<CommandOutcome, NotRun> {
+    let is_local = state.range_table.ranges.get(target.point()).is_some();
+    state.guards(session, database).check(source, true)?;
+    if is_local {
+        state.guards(session, database).check(target, true)?;
+    }
+    state.check_capacity(Growth::Incidental)?;
+    state.traffic.record(database, std::slice::from_ref(source));
+    let now_ms = state.now_ms();
+    let mut transaction = state.transaction(now_ms);
+    let reply = match transaction.load(source)? {
+        None => StepReply::Missing,
+        Some(_) if !is_local => StepReply::No,
+        Some(entry) if source.point().slot() == target.point().slot() => {
+            relocate(&mut transaction, source, entry, target)?;
+            StepReply::Yes
+        }
+        Some(entry) => match flatten(&mut transaction, source, entry, MAX_COPIED_BYTES)? {
+            Some(entry) => {
+                store_flat(&mut transaction, target, entry)?;
+                transaction.remove(source);
                 StepReply::Yes
             }
-            Effect::Read(offset) => {
-                let entry = transaction.load(&key)?.ok_or(MALFORMED)?;
-                let part =
-                    read_part(&mut transaction, &key, &entry, offset, max_bytes.min(PART_BYTES))?;
-                StepReply::Part { record: encode(part.entry), next: part.next }
-            }
-            Effect::Stage(part) => stage(&mut transaction, &staging, part, None)?,
-            Effect::Install(part) => stage(&mut transaction, &staging, part, Some(&key))?,
-            Effect::Delete => {
-                transaction.remove(&key);
-                StepReply::Yes
-            }
-        };
-        event.into_iter().for_each(|event| notify(&mut transaction, event, &key));
-        if intents != before {
-            store_intents(&mut transaction, &record_key, &intents);
-            self.renames.set(&record_key, intents);
-        }
-        Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), self.data.writer.last_batch()))
+            None => StepReply::No,
+        },
+    };
+    if matches!(reply, StepReply::Yes) {
+        notify(&mut transaction, RENAME_FROM, source);
+        notify(&mut transaction, RENAME_TO, target);
     }
+    Ok(CommandOutcome::Reply(reply.into_reply(), transaction.depends_on()))
+}
 
-    /// Aborts the renames to keys that are being flushed. Their routers may already hold the
-    /// values, which would reappear after the flush.
-    pub(super) fn abort_renames(&mut self, scope: Scope, ranges: &RangeSet) {
-        let mut changed = Vec::new();
-        for (key, before) in self.renames.iter().filter(|(key, _)| ranges.contains(key.point())) {
-            let mut intents = before.clone();
-            intents.abort(|rename| scope.includes(rename.database, &rename.target));
-            if intents != *before {
-                changed.push((key.clone(), intents));
-            }
-        }
-        for (key, intents) in changed {
-            store_intents(&mut self.transaction(0), &key, &intents);
-            self.renames.set(&key, intents);
-        }
+/// Rebuilds the intent index after the owned ranges or the key placement have changed.
+pub(in crate::executor) fn load_renames(state: &mut ShardState) {
+    let indexed_keys = std::mem::take(&mut state.renames).into_record_keys();
+    let stored = state.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
+    // The expiry index may contain entries for deleted records.
+    state.renames.has_removed = true;
+    let unreadable = |error: StoreError| {
+        let error = error.or_fatal();
+        tracing::error!(%error, "cannot read unfinished renames; their keys are not locked");
+    };
+    let stored = stored.map_while(|record_key| record_key.map_err(unreadable).ok());
+    for record_key in indexed_keys.chain(stored) {
+        load_rename(state, &record_key).unwrap_or_else(unreadable);
     }
+}
 
-    /// Renames in one step if both keys are on this shard, and there is not too much to copy.
-    fn rename_locally(
-        &mut self,
-        session: &ShardSession,
-        database: u8,
-        source: &RecordKey,
-        target: &RecordKey,
-    ) -> Result<CommandOutcome, NotRun> {
-        let is_local = self.range_table.ranges.get(target.point()).is_some();
-        self.guards(session, database).check(source, true)?;
-        if is_local {
-            self.guards(session, database).check(target, true)?;
-        }
-        self.check_capacity(Growth::Incidental)?;
-        self.traffic.record(database, std::slice::from_ref(source));
-        let now_ms = self.now_ms();
-        let mut transaction = self.transaction(now_ms);
-        let reply = match transaction.load(source)? {
-            None => StepReply::Missing,
-            Some(_) if !is_local => StepReply::No,
-            Some(entry) if source.point().slot() == target.point().slot() => {
-                relocate(&mut transaction, source, entry, target)?;
-                StepReply::Yes
-            }
-            Some(entry) => match flatten(&mut transaction, source, entry, MAX_COPIED_BYTES)? {
-                Some(entry) => {
-                    store_flat(&mut transaction, target, entry)?;
-                    transaction.remove(source);
-                    StepReply::Yes
-                }
-                None => StepReply::No,
-            },
-        };
-        if matches!(reply, StepReply::Yes) {
-            notify(&mut transaction, RENAME_FROM, source);
-            notify(&mut transaction, RENAME_TO, target);
-        }
-        Ok(CommandOutcome::Reply(reply.into_reply(), transaction.depends_on()))
+fn load_rename(state: &mut ShardState, record_key: &RecordKey) -> Result<(), StoreError> {
+    if state.range_table.ranges.get(record_key.point()).is_some() {
+        let intents = load_intents(&mut state.transaction(0), record_key)?;
+        state.renames.set(record_key, intents);
     }
+    Ok(())
+}
 
-    /// Rebuilds the intent index after the owned ranges or the key placement have changed.
-    pub(crate) fn load_renames(&mut self) {
-        let indexed_keys = std::mem::take(&mut self.renames).into_record_keys();
-        let stored = self.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
-        // The expiry index may contain entries for deleted records.
-        self.renames.has_removed = true;
-        let unreadable = |error: StoreError| {
-            let error = error.or_fatal();
-            tracing::error!(%error, "cannot read unfinished renames; their keys are not locked");
-        };
-        let stored = stored.map_while(|record_key| record_key.map_err(unreadable).ok());
-        for record_key in indexed_keys.chain(stored) {
-            self.load_rename(&record_key).unwrap_or_else(unreadable);
-        }
+/// Publishes the abandoned renames for routers to finish. Returns whether the expiry index may
+/// contain entries for deleted intents.
+pub(in crate::executor) fn report_renames(state: &mut ShardState) -> bool {
+    let now_ms = state.now_ms();
+    let reported = state.renames.next_report(now_ms);
+    if reported != state.data.stats.abandoned_renames {
+        state.data.stats.abandoned_renames = reported;
+        state.publish_view();
     }
-
-    fn load_rename(&mut self, record_key: &RecordKey) -> Result<(), StoreError> {
-        if self.range_table.ranges.get(record_key.point()).is_some() {
-            let intents = load_intents(&mut self.transaction(0), record_key)?;
-            self.renames.set(record_key, intents);
-        }
-        Ok(())
-    }
-
-    /// Publishes the abandoned renames for routers to finish. Returns whether the expiry index may
-    /// contain entries for deleted intents.
-    pub(crate) fn report_renames(&mut self) -> bool {
-        let now_ms = self.now_ms();
-        let reported = self.renames.next_report(now_ms);
-        if reported != self.data.stats.abandoned_renames {
-            self.data.stats.abandoned_renames = reported;
-            self.publish_view();
-        }
-        std::mem::take(&mut self.renames.has_removed)
-    }
+    std::mem::take(&mut state.renames.has_removed)
 }
 
 /// The keyspace event of a step's effect.

@@ -9,17 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use commands::{Chunk, ChunkKind};
-use resp::Command;
-use resp::commands::{Id, lookup};
 use ring::{KeyHash, Point, RingRange};
 use router_protocol::listing::{ListReply, ListRequest};
-use store::{Flushes, Scope, Snapshot, Store};
+use store::{Flushes, Snapshot, Store};
 
 use super::committed::{Committed, Source};
 use super::counts::Counter;
-use super::listing::{parse_list, visit_ranges};
+use super::listing::visit_ranges;
 use super::range::{ChunkResult, MAX_CHUNK_RECORDS, examine};
-use crate::executor::{Executor, NotRun};
+use crate::executor::transaction::ShardData;
+use crate::executor::{Listings, NotRun};
 
 /// The tables of a smaller store stay in the page cache, and the change of threads would only cost.
 const MIN_TABLE_BYTES: u64 = 8 << 20;
@@ -106,19 +105,10 @@ impl ScanJob {
     }
 }
 
-impl Executor {
+impl Listings {
     /// Whether the store is large enough that chunks are run by another thread first.
     pub(super) const fn scans_elsewhere(&self) -> bool {
         self.table_bytes >= MIN_TABLE_BYTES
-    }
-
-    /// Returns the job for a router's command, if that lists or counts keys.
-    pub(crate) fn plan_listing(&mut self, database: u8, command: &Command) -> Option<ScanJob> {
-        lookup(command.name()).filter(|spec| spec.id == Id::RingkvList)?;
-        let (request, kind) = parse_list(command).ok()?;
-        let hash = self.range_table.key_hash(database);
-        let slot = self.range_table.slot_of(Scope::Database(database));
-        Some(ScanJob { request, kind, hash, slot, now_ms: self.now_ms() })
     }
 
     /// Keeps the results of a job for its command, which should run next.
@@ -129,6 +119,7 @@ impl Executor {
     /// Returns the result of running `chunk` on `range`, if another thread has found it already.
     pub(super) fn take_scanned(
         &mut self,
+        data: &mut ShardData,
         database: u8,
         range: RingRange,
         chunk: &Chunk,
@@ -140,7 +131,7 @@ impl Executor {
                 && it.chunk.kind == chunk.kind
         })?;
         let scanned = self.scanned.swap_remove(position);
-        let writer = &mut self.data.writer;
+        let writer = &mut data.writer;
         // A batch is counted before it is released, so in this order none is missed.
         let depends_on = writer.committed_view(scanned.covered)?;
         let is_current = writer.store().write_counts().within(scanned.covered).sum::<u64>()

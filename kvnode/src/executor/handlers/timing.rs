@@ -1,11 +1,10 @@
 //! Shell. Measures how long commands occupy the data thread (ADR 64).
 
-use resp::Command;
-use resp::commands::{CommandSpec, Id};
-use router_protocol::RequestContext;
-use router_protocol::execution::{ExecutionTime, MIN_REPORTED_TIME, SAMPLING_INTERVAL};
+use std::time::Duration;
 
-use crate::executor::{CommandOutcome, Executor, NotRun};
+use resp::Command;
+use resp::commands::Id;
+use router_protocol::execution::{ExecutionTime, MIN_REPORTED_TIME, SAMPLING_INTERVAL};
 
 /// A larger command is never taken to be quick.
 const MAX_QUICK_BYTES: usize = 16 << 10;
@@ -15,38 +14,22 @@ const MAX_QUICK_BYTES: usize = 16 << 10;
 pub(in crate::executor) struct Stopwatch {
     /// The commands since the last sample.
     n_commands: u32,
-    report: Option<ExecutionTime>,
+    pub(in crate::executor) report: Option<ExecutionTime>,
 }
 
-impl Executor {
-    /// Runs a command, unless its client has been cancelled.
+impl Stopwatch {
+    /// Counts a command, and returns whether to measure it.
     #[inline]
-    pub(super) fn timed(
-        &mut self,
-        context: &RequestContext,
-        spec: &CommandSpec,
-        command: &Command,
-        run: impl FnOnce(&mut Self) -> Result<CommandOutcome, NotRun>,
-    ) -> Result<CommandOutcome, NotRun> {
-        self.metrics.supervisor.check_client(context.client)?;
-        self.stopwatch.n_commands += 1;
-        let is_sample = self.stopwatch.n_commands >= SAMPLING_INTERVAL;
-        let started = (is_sample || !is_quick(spec.id, command))
-            .then(|| self.metrics.supervisor.start_command(context.user, spec.name));
-        let outcome = run(self);
-        if let Some(started) = started {
-            let duration = self.metrics.supervisor.finish_command(started);
-            let is_reported = is_sample || duration >= MIN_REPORTED_TIME;
-            self.stopwatch.report = is_reported.then_some(ExecutionTime(duration));
-            self.stopwatch.n_commands %= SAMPLING_INTERVAL;
-        }
-        outcome
+    pub(super) fn is_due(&mut self, id: Id, command: &Command) -> bool {
+        self.n_commands += 1;
+        self.n_commands >= SAMPLING_INTERVAL || !is_quick(id, command)
     }
 
-    /// Takes the execution time of the last command, if its router should learn it.
     #[inline]
-    pub(crate) const fn take_execution_time(&mut self) -> Option<ExecutionTime> {
-        self.stopwatch.report.take()
+    pub(super) fn stop(&mut self, duration: Duration) {
+        let is_reported = self.n_commands >= SAMPLING_INTERVAL || duration >= MIN_REPORTED_TIME;
+        self.report = is_reported.then_some(ExecutionTime(duration));
+        self.n_commands %= SAMPLING_INTERVAL;
     }
 }
 

@@ -1,5 +1,5 @@
 //! Shell. The life cycle of a client's transaction. Plain commands, scripts, EXEC, blocking
-//! commands and rehearsals all run through [`Executor::transact`].
+//! commands and rehearsals all run through [`transact`].
 
 use commands::CommandError;
 use ring::RangeSet;
@@ -10,7 +10,7 @@ use store::{BatchNo, RecordKey};
 use super::reach::Reach;
 use crate::executor::keys::Guards;
 use crate::executor::transaction::{OnCold, Transaction};
-use crate::executor::{Executor, NotRun};
+use crate::executor::{NotRun, ShardState};
 
 /// Whether a command's records have been read from disk for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,68 +51,67 @@ pub(super) struct Finished<T> {
     pub(super) depends_on: BatchNo,
 }
 
-impl Executor {
-    /// Runs `body` in a transaction, and then commits or aborts it. `traffic` lists the keys of
-    /// each command that counts as load if the transaction finishes.
-    ///
-    /// If `body` needed a record that is not in memory, this fails with [`NotRun::Cold`], whatever
-    /// `body` returned. A store error may mean just that, so `body` must not turn it into a reply.
-    #[inline]
-    pub(super) fn transact<'keys, T>(
-        &mut self,
-        effects: Effects,
-        Invocation { context, prefetch, .. }: Invocation,
-        blocked_ranges: &RangeSet,
-        traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
-        body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
-    ) -> Result<Finished<T>, NotRun> {
-        let on_cold = match (effects, prefetch) {
-            (Effects::Discarded, _) => OnCold::Fail,
-            (_, Prefetch::NotStarted) => OnCold::Abandon,
-            (_, Prefetch::Ahead | Prefetch::AfterMiss) => OnCold::Wait,
-        };
-        let now_ms = self.now_ms();
-        let Self { data, range_table, captures, renames, locks, scripts, limits, .. } = self;
-        let hash = range_table.key_hash(context.database);
-        let guards = Guards {
-            hash,
-            range_table,
-            captures,
-            renames,
-            locks,
-            blocked_ranges: Some(blocked_ranges),
-        };
-        let mut transaction =
-            Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
-        transaction.context = context;
-        if effects != Effects::Direct {
-            transaction.stage(limits.max_atomic_bytes);
-            scripts.start_request();
-        }
-
-        let mut result = body(&mut transaction, guards, scripts);
-
-        if !transaction.cold_reads().is_empty() {
-            result = Err(NotRun::Cold(transaction.abandon()));
-        } else if effects == Effects::Discarded {
-            transaction.roll_back();
-        }
-        let commits = effects == Effects::Staged && result.is_ok();
-        if commits {
-            transaction.commit();
-        }
-        let mut depends_on = transaction.depends_on();
-        if effects != Effects::Direct {
-            depends_on = depends_on.max(self.finish_publishing(commits));
-        }
-        let result = match result {
-            Ok(value) => Ok(value),
-            Err(NotRun::Failed(error)) => Err(error),
-            Err(reason) => return Err(reason),
-        };
-        for keys in traffic {
-            self.traffic.record(context.database, keys);
-        }
-        Ok(Finished { result, depends_on })
+/// Runs `body` in a transaction, and then commits or aborts it. `traffic` lists the keys of
+/// each command that counts as load if the transaction finishes.
+///
+/// If `body` needed a record that is not in memory, this fails with [`NotRun::Cold`], whatever
+/// `body` returned. A store error may mean just that, so `body` must not turn it into a reply.
+#[inline]
+pub(super) fn transact<'keys, T>(
+    state: &mut ShardState,
+    scripts: &mut Scripts,
+    effects: Effects,
+    Invocation { context, prefetch, .. }: Invocation,
+    blocked_ranges: &RangeSet,
+    traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
+    body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
+) -> Result<Finished<T>, NotRun> {
+    let on_cold = match (effects, prefetch) {
+        (Effects::Discarded, _) => OnCold::Fail,
+        (_, Prefetch::NotStarted) => OnCold::Abandon,
+        (_, Prefetch::Ahead | Prefetch::AfterMiss) => OnCold::Wait,
+    };
+    let now_ms = state.now_ms();
+    let ShardState { data, range_table, captures, renames, locks, limits, .. } = state;
+    let hash = range_table.key_hash(context.database);
+    let guards = Guards {
+        hash,
+        range_table,
+        captures,
+        renames,
+        locks,
+        blocked_ranges: Some(blocked_ranges),
+    };
+    let mut transaction =
+        Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
+    transaction.context = context;
+    if effects != Effects::Direct {
+        transaction.stage(limits.max_atomic_bytes);
+        scripts.start_request();
     }
+
+    let mut result = body(&mut transaction, guards, scripts);
+
+    if !transaction.cold_reads().is_empty() {
+        result = Err(NotRun::Cold(transaction.abandon()));
+    } else if effects == Effects::Discarded {
+        transaction.roll_back();
+    }
+    let commits = effects == Effects::Staged && result.is_ok();
+    if commits {
+        transaction.commit();
+    }
+    let mut depends_on = transaction.depends_on();
+    if effects != Effects::Direct {
+        depends_on = depends_on.max(state.finish_publishing(commits));
+    }
+    let result = match result {
+        Ok(value) => Ok(value),
+        Err(NotRun::Failed(error)) => Err(error),
+        Err(reason) => return Err(reason),
+    };
+    for keys in traffic {
+        state.traffic.record(context.database, keys);
+    }
+    Ok(Finished { result, depends_on })
 }

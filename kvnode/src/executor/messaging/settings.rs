@@ -7,7 +7,7 @@ use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS};
 use store::{MetaKey, Store, StoreError};
 
 use super::broker::Broker;
-use crate::executor::{Executor, ExecutorLimits};
+use crate::executor::{ExecutorLimits, ShardState};
 
 /// Where the parts of an [`Envelope`] are stored.
 const KEYS: [MetaKey; 3] = [MetaKey::Settings, MetaKey::Notifications, MetaKey::Documents];
@@ -40,7 +40,7 @@ pub(crate) fn configure(
     })
 }
 
-impl Executor {
+impl ShardState {
     /// Returns a blocking function that stores what is new in `sent`, or `None` if nothing is.
     pub(crate) fn settings_to_store(
         &self,

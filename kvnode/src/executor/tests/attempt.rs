@@ -12,14 +12,14 @@ impl Fixture {
             let attempt = format!("RINGKV.ATTEMPT 1 {number} FIRST {line}");
             assert!(self.call_as_router(&attempt).starts_with("WAITING"), "{line}");
         }
-        let feed = self.executor.open_feed(1).unwrap();
-        self.executor.handle_feed_request(1, Request::Start(None));
+        let feed = self.executor.state.open_feed(1).unwrap();
+        self.executor.state.handle_feed_request(1, Request::Start(None));
         feed
     }
 
     /// Returns the waiters that have been woken since the last call.
     pub(super) fn woken(&mut self, feed: &mut FeedEvents) -> Vec<u64> {
-        self.executor.wake_waiters();
+        self.executor.state.wake_waiters();
         let events = std::iter::from_fn(|| Event::parse(&feed.try_recv().ok()?.1));
         let waiter = |event| if let Event::Wake(number) = event { Some(number) } else { None };
         events.filter_map(waiter).collect()
@@ -31,7 +31,7 @@ impl Fixture {
 
     /// Returns the keyspace hits and misses since the last call.
     fn take_lookups(&mut self) -> (u64, u64) {
-        let lookups = std::mem::take(&mut self.executor.data.stats.lookups);
+        let lookups = std::mem::take(&mut self.executor.state.data.stats.lookups);
         (lookups.hits, lookups.misses)
     }
 }
@@ -92,7 +92,7 @@ fn the_consumers_of_one_group_do_not_wake_another_group() {
         ("XGROUP SETID s idle 0", true),
     ] {
         shard.call(line);
-        assert_eq!(shard.executor.data.waiters.has_writes(), wakes, "{line}");
+        assert_eq!(shard.executor.state.data.waiters.has_writes(), wakes, "{line}");
     }
 }
 

@@ -42,7 +42,7 @@ fn every_kind_of_write_is_held_until_the_release() {
         )));
     }
     assert!(is_held(fixture.run(&format!("RINGKV.FLUSH {} {} 10 ALL", Point::MIN, Point::MAX))));
-    assert_eq!(fixture.executor.data.writer.last_batch(), batch);
+    assert_eq!(fixture.executor.state.data.writer.last_batch(), batch);
     assert_eq!(fixture.release(), Ok(RangeSet::full()));
     assert_eq!(fixture.reply("GET k"), Reply::Bulk("before".into()));
 }

@@ -76,7 +76,7 @@ fn abandoned_attempts_and_rehearsals_do_not_count_as_lookups() {
     let mut shard = Fixture::new();
     shard.call("MSET a 1 b 2");
     assert_eq!(shard.call_cold("EXISTS a b c"), "2");
-    let lookups = shard.executor.data.stats.lookups;
+    let lookups = shard.executor.state.data.stats.lookups;
     assert_eq!((lookups.hits, lookups.misses), (2, 1));
 }
 

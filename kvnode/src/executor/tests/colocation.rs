@@ -80,7 +80,7 @@ fn only_the_matching_keys_limit_a_listing() {
     let mut fixture = fixture();
     fixture.call("EVAL for\ti=0,200\tdo\tredis.call('set',('0'):rep(1+i*50),1)end 0");
     fixture.sync();
-    fixture.executor.limits.max_working_bytes = 2 << 20;
+    fixture.executor.state.limits.max_working_bytes = 2 << 20;
     let listed = fixture.call("EVAL return{redis.call('dbsize'),redis.call('keys','?')} 0");
     assert_eq!(listed, r#"[201, ["0"]]"#);
     let refused = fixture.call("EVAL redis.call('del',0)return(redis.pcall('keys','*')) 0");

@@ -103,7 +103,7 @@ fn all_kinds_of_client_commands_count_towards_a_hot_key() {
     assert_eq!((databases.len(), databases[&3].commands_per_second), (1, 100));
     let hot = activity.hot_keys.iter().map(|hot| (hot.name.clone(), hot.commands_per_second));
     assert_eq!(hot.collect::<Vec<_>>(), [(KeyName::new(3, b"k"), 100)]);
-    assert_eq!(fixture.executor.metrics.hottest_key_share.get(), 1.0);
+    assert_eq!(fixture.executor.state.metrics.hottest_key_share.get(), 1.0);
 }
 
 #[test]

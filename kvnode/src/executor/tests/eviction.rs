@@ -21,7 +21,7 @@ impl Cache {
         let policies = Policies::try_from(vec![format!("0={policy}")]).unwrap();
         shard.executor = shard.executor.with_memory(ShardMemory::new(20 << 20, usize::MAX));
         shard.executor = shard.executor.with_eviction(policies);
-        let clock = shard.executor.data.clock.clone();
+        let clock = shard.executor.state.data.clock.clone();
         let requests = tokio::sync::mpsc::unbounded_channel().0;
         let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
         let mut cache = Self { shard, scan, n_scanned: 0 };
@@ -70,7 +70,7 @@ impl Cache {
     /// Measures the keys, lowers the limit below their size, and scans them again.
     fn scan_over_limit(&mut self) -> ScanResult {
         self.set_limit(LIMIT_BYTES);
-        self.shard.executor.data.evictor.measure_again(Duration::ZERO);
+        self.shard.executor.state.data.evictor.measure_again(Duration::ZERO);
         self.settle();
         self.set_limit(1);
         self.scan().unwrap()
@@ -92,9 +92,9 @@ fn keys_that_are_read_stay_and_the_reads_write_nothing() {
         assert!(!cache.shard.executor.has_open_writes());
     }
     assert_eq!(cache.shard.call("EXISTS inspected"), "0");
-    let n_evicted = cache.shard.executor.data.stats.lookups.evicted;
+    let n_evicted = cache.shard.executor.state.data.stats.lookups.evicted;
     assert!((208..230).contains(&n_evicted), "{n_evicted}");
-    assert_eq!(cache.shard.executor.data.stats.databases.evictions[..2], [n_evicted, 0]);
+    assert_eq!(cache.shard.executor.state.data.stats.databases.evictions[..2], [n_evicted, 0]);
     let Reply::Verbatim(info) = cache.shard.reply("INFO") else { panic!("not a text") };
     for field in ["maxmemory:100000", "policy:allkeys-lru", &format!("evicted_keys:{n_evicted}")] {
         assert!(info.contains(field), "{field} in {info}");
@@ -123,7 +123,7 @@ fn a_collection_counts_with_its_pages_and_leaves_them_to_the_collector() {
     assert_eq!(cache.shard.call("EXISTS list"), "0");
     assert_eq!(cache.shard.store.garbage_lists(None).count(), 1);
     (0..50).for_each(|number| cache.set(number));
-    assert_eq!(cache.shard.executor.data.stats.lookups.evicted, 1, "garbage does not count");
+    assert_eq!(cache.shard.executor.state.data.stats.lookups.evicted, 1, "garbage does not count");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn collections_that_are_written_during_every_lap_do_not_outgrow_the_limit() {
             assert!(n_elements * ELEMENT_BYTES < LIMIT_BYTES * 3 / 2, "{policy}");
             assert!(scanned.is_none_or(|scanned| !cache.evict(scanned)));
         }
-        assert!(cache.shard.executor.data.stats.lookups.evicted > 0, "{policy}");
+        assert!(cache.shard.executor.state.data.stats.lookups.evicted > 0, "{policy}");
     }
 }
 
@@ -155,7 +155,7 @@ fn a_key_that_loses_its_ttl_stays_even_if_any_key_is_evicted() {
     let mut cache = Cache::new("volatile-ttl");
     cache.shard.call("SET k v EX 100");
     let mut scanned = cache.scan_over_limit();
-    while !cache.shard.executor.data.evictor.shard.selects_any() {
+    while !cache.shard.executor.state.data.evictor.shard.selects_any() {
         cache.shard.time.advance(2);
         cache.shard.call("EXPIRE k 100");
         cache.evict(scanned);
@@ -252,7 +252,7 @@ fn the_scan_of_a_small_cache_does_not_grow_with_the_other_databases() {
         cache.settle();
         assert_eq!(cache.shard.call("EXISTS paged"), "0", "its pages exceed the allowance");
         (0..50).for_each(|number| cache.set(number));
-        assert!(cache.shard.executor.data.stats.lookups.evicted > 40);
+        assert!(cache.shard.executor.state.data.stats.lookups.evicted > 40);
         cache.n_scanned
     });
     assert!(few < 2_000 && many < 2 * few, "{few} and {many}");

@@ -12,7 +12,7 @@ impl Fixture {
     /// Runs one round of the sweeper. Returns whether expired fields may remain.
     fn sweep(&mut self) -> bool {
         self.sync();
-        let now_ms = self.executor.now_ms();
+        let now_ms = self.executor.state.now_ms();
         let keys = Sweeper::new(self.store.clone()).next(now_ms, 1_000).unwrap().keys;
         let expired =
             self.control(|removed| ControlRequest::Expire { keys, may_wait: false, removed });

@@ -98,7 +98,7 @@ fn a_rename_that_began_before_a_flush_does_not_bring_its_key_back() {
 fn a_flush_is_kept_while_its_range_may_be_moving() {
     let mut fixture = Fixture::new();
     fixture.call(&flush());
-    let all = fixture.executor.data.writer.flushes().clone();
+    let all = fixture.executor.state.data.writer.flushes().clone();
     let retire = |fixture: &mut Fixture| -> Flushes {
         let request = |remaining| DatabaseRequest::RetireFlushes { purged: all.clone(), remaining };
         fixture.control(|remaining| ControlRequest::Databases(request(remaining))).0

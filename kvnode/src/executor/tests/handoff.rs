@@ -143,7 +143,7 @@ fn a_sync_after_a_capture_has_closed_commits_its_last_tombstone() {
     fixture.open_capture(RangeSet::full(), usize::MAX);
     let batch = fixture.batch_of("DEL k");
     fixture.control(|closed| ControlRequest::CloseCapture { id: HandoffId(1), closed });
-    let store = fixture.executor.data.writer.store();
+    let store = fixture.executor.state.data.writer.store();
     store.sync().unwrap();
     assert_eq!(store.released(), batch);
 }

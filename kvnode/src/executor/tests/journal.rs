@@ -6,17 +6,17 @@ use crate::executor::messaging::broker::FeedEvents;
 
 impl Fixture {
     fn lead(&mut self, term: Option<u64>) {
-        self.executor.data.broker.succession.term = term;
+        self.executor.state.data.broker.succession.term = term;
         self.publish(&serving());
     }
 
     /// Opens a feed with a subscriber of `news`.
     fn subscribe_with(&mut self, start: Request) -> FeedEvents {
-        let events = self.executor.open_feed(1).expect("a new feed");
-        self.executor.handle_feed_request(1, Request::Acknowledge(0));
+        let events = self.executor.state.open_feed(1).expect("a new feed");
+        self.executor.state.handle_feed_request(1, Request::Acknowledge(0));
         let topic = Topic::shared(TopicKind::Channel, "news".into());
         for request in [Request::Count(topic, 1), start, Request::Sync(1)] {
-            self.executor.handle_feed_request(1, request);
+            self.executor.state.handle_feed_request(1, request);
         }
         events
     }
@@ -34,7 +34,7 @@ impl Fixture {
     /// Runs a command, and returns whether its reply waits for a delivery.
     fn awaits_delivery(&mut self, line: &str) -> bool {
         self.run_as_router(line);
-        self.executor.deliveries().end_request().is_some()
+        self.executor.state.deliveries().end_request().is_some()
     }
 }
 
@@ -66,7 +66,7 @@ fn a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it() {
     let mut shard = Fixture::new();
     shard.lead(Some(1));
     let mut events = shard.subscribe_with(Request::Start(None));
-    let opened_in = shard.executor.data.writer.open_batch();
+    let opened_in = shard.executor.state.data.writer.open_batch();
     let [_, (batch, Event::Synced { position: Some(first), .. })] = received(&mut events)[..]
     else {
         panic!("no position");
@@ -90,7 +90,7 @@ fn a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it() {
         Event::Synced { number: 1, owns_ranges: true, position: Some(first + 2) },
     ];
     assert_eq!(received(&mut events), expected.map(|event| (0, event)));
-    shard.executor.close_feed(1);
+    shard.executor.state.close_feed(1);
     let mut events = shard.subscribe_with(Request::Resume(first + 3, None));
     assert_eq!(received(&mut events)[0], (0, Event::Started { is_continuous: false }));
 }
@@ -102,7 +102,7 @@ fn a_message_costs_no_commit_without_replicas_or_without_subscribers() {
         shard.lead(term);
         shard.sync();
         let _events = is_subscribed.then(|| shard.subscribe_with(Request::Start(None)));
-        shard.executor.handle_feed_request(2, Request::Sync(1));
+        shard.executor.state.handle_feed_request(2, Request::Sync(1));
         assert_eq!(reply_of(shard.run_as_router("PUBLISH news a")).1, 0);
         assert!(!shard.executor.has_open_writes());
     }
@@ -119,11 +119,11 @@ fn a_subscriber_of_another_channel_costs_neither_a_commit_nor_a_wait() {
 fn a_closed_feed_misses_nothing_until_it_is_cut_off() {
     for is_cut_off in [false, true] {
         let (mut shard, _events, first) = Fixture::with_journal();
-        shard.executor.close_feed(1);
+        shard.executor.state.close_feed(1);
         assert!(shard.awaits_delivery("PUBLISH news a"));
         if is_cut_off {
-            shard.executor.cut_off_absent_feeds();
-            shard.executor.deliveries().forget_cut_off();
+            shard.executor.state.cut_off_absent_feeds();
+            shard.executor.state.deliveries().forget_cut_off();
             assert!(!shard.awaits_delivery("PUBLISH news b"));
         }
         shard.sync();
@@ -138,7 +138,7 @@ fn a_closed_feed_misses_nothing_until_it_is_cut_off() {
 #[test]
 fn a_connected_feed_can_resume_after_a_cut() {
     let (mut shard, mut events, _) = Fixture::with_journal();
-    shard.executor.cut_off_absent_feeds();
+    shard.executor.state.cut_off_absent_feeds();
     shard.sync();
     let position = last_position(&mut events);
     let mut shard = shard.fail_over();
@@ -158,8 +158,8 @@ fn a_new_leader_waits_for_the_feeds_of_its_predecessor() {
     assert_eq!(lines.map(|line| shard.awaits_delivery(line)), [true, true, false]);
     let _events = shard.subscribe_with(Request::Resume(first, None));
     assert!(shard.awaits_delivery("GET a"));
-    let number = shard.executor.take_checkpoint(1).unwrap();
-    shard.executor.handle_feed_request(1, Request::Acknowledge(number));
+    let number = shard.executor.state.take_checkpoint(1).unwrap();
+    shard.executor.state.handle_feed_request(1, Request::Acknowledge(number));
     assert_eq!(lines.map(|line| shard.awaits_delivery(line)), [false; 3]);
 }
 
@@ -175,7 +175,7 @@ fn the_journal_closes_before_a_write_is_refused() {
     shard.run_as_router("PUBLISH news a");
     assert_eq!(received(&mut events)[0].1, message("a", None));
     shard.sync();
-    shard.executor.handle_feed_request(1, Request::Sync(2));
+    shard.executor.state.handle_feed_request(1, Request::Sync(2));
     shard.run_as_router("PUBLISH news b");
     assert!(!shard.executor.has_open_writes());
     assert_eq!(shard.call("SET a 1"), "OK");

@@ -8,8 +8,8 @@ use super::*;
 #[test]
 fn an_event_waits_for_the_batch_of_its_write() {
     let mut shard = Fixture::new();
-    let mut events = shard.executor.open_feed(1).unwrap();
-    let broker = &mut shard.executor.data.broker;
+    let mut events = shard.executor.state.open_feed(1).unwrap();
+    let broker = &mut shard.executor.state.data.broker;
     broker.set_notified_classes(|_| EventClasses::parse(b"E$").unwrap());
     broker.set_count(1, &Topic::shared(TopicKind::Channel, "__keyevent@0__:set".into()), 1);
     broker.start(1, None);
@@ -86,8 +86,8 @@ fn xdel_is_announced_only_if_an_entry_is_deleted() {
 
 /// Runs a command, and returns the names of its events for the key `h`.
 fn events_of(shard: &mut Fixture, line: &str) -> String {
-    let mut events = shard.executor.open_feed(1).unwrap();
-    let broker = &mut shard.executor.data.broker;
+    let mut events = shard.executor.state.open_feed(1).unwrap();
+    let broker = &mut shard.executor.state.data.broker;
     broker.set_notified_classes(|_| EventClasses::parse(b"KA").unwrap());
     let topic = Topic::shared(TopicKind::Channel, "__keyspace@0__:h".into());
     broker.set_count(1, &topic, 1);

@@ -108,7 +108,7 @@ fn random_commands_agree_with_a_vector() {
         let mut shard = if seed == 0 { Fixture::before_finalization() } else { Fixture::new() };
         let (mut random, mut model) = (SplitMix64::new(seed), vec![b'x'; 1 << (seed + 5)]);
         if seed % 3 == 2 {
-            shard.executor.data.max_buffer_bytes = 8 << 10;
+            shard.executor.state.data.max_buffer_bytes = 8 << 10;
         }
         shard.call_command(&Command::new(&[b"SET", &b"s"[..], &model]));
         for _ in 0..150 {
@@ -181,7 +181,7 @@ fn a_command_costs_what_it_touches() {
             shard.engine.faults().n_read_bytes = 0;
             assert!(!shard.call(line).starts_with("ERR"), "{line}");
             let n_read = shard.engine.faults().n_read_bytes;
-            let n_written = shard.executor.data.writer.pending_bytes();
+            let n_written = shard.executor.state.data.writer.pending_bytes();
             assert!(n_read <= max_read_bytes, "{line} reads {n_read} of {n_bytes} bytes");
             assert!(n_written <= max_written_bytes, "{line} writes {n_written} of {n_bytes} bytes");
             shard.sync();

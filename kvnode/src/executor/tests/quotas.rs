@@ -26,7 +26,7 @@ impl Limited {
         let mut shard = Fixture::new();
         shard.executor = shard.executor.with_memory(ShardMemory::new(20 << 20, usize::MAX));
         shard.executor = shard.executor.with_eviction(policies);
-        let clock = shard.executor.data.clock.clone();
+        let clock = shard.executor.state.data.clock.clone();
         let requests = tokio::sync::mpsc::unbounded_channel().0;
         let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
         let mut limited = Self { shard, scan, max_bytes: LIMIT_BYTES };
@@ -83,7 +83,7 @@ impl Limited {
     }
 
     fn n_evicted(&self) -> u64 {
-        self.shard.executor.data.stats.lookups.evicted
+        self.shard.executor.state.data.stats.lookups.evicted
     }
 }
 
@@ -149,7 +149,7 @@ fn a_cache_evicts_its_own_least_recently_used_keys() {
 #[test]
 fn an_evicted_collection_counts_whole() {
     let mut limited = Limited::new("allkeys-lru");
-    limited.shard.executor.data.evictor.quotas.remove([0].into_iter().collect());
+    limited.shard.executor.state.data.evictor.quotas.remove([0].into_iter().collect());
     // Each list takes more than one step of the scan, and together they exceed the limit.
     let elements = format!(" {}", "v".repeat(1_000)).repeat(700);
     for number in 0..12 {
@@ -161,7 +161,7 @@ fn an_evicted_collection_counts_whole() {
     limited.poll(DatabaseSize::default());
     while limited.step() {}
     assert!((2..=4).contains(&limited.n_evicted()), "{}", limited.n_evicted());
-    let size = limited.shard.executor.data.evictor.quotas.sizes()[&0];
+    let size = limited.shard.executor.state.data.evictor.quotas.sizes()[&0];
     assert!(size.bytes >= (12 - limited.n_evicted()) * 700_000, "{size:?}");
 }
 
@@ -215,7 +215,7 @@ fn the_first_poll_of_a_connection_keeps_the_limits() {
     let quota =
         Quota { database: 2, max_bytes: 1, n_shards: 1, elsewhere: DatabaseSize::of(1, false) };
     // This limit was last confirmed when the machine started.
-    limited.shard.executor.data.evictor.quotas.update(
+    limited.shard.executor.state.data.evictor.quotas.update(
         &[quota],
         |_| DatabaseSize::default(),
         Duration::ZERO,
@@ -229,7 +229,7 @@ fn the_first_poll_of_a_connection_keeps_the_limits() {
 fn the_key_counts_fill_a_database_until_it_is_measured() {
     for (policy, is_full) in [("noeviction", true), ("allkeys-lru", false)] {
         let mut limited = Limited::new(policy);
-        limited.shard.executor.data.stats.stored.database_bytes.insert(0, LIMIT_BYTES);
+        limited.shard.executor.state.data.stats.stored.database_bytes.insert(0, LIMIT_BYTES);
         limited.poll(DatabaseSize::default());
         assert_eq!(limited.shard.call("SET k 1").contains(FULL), is_full, "{policy}");
         assert!(!limited.write("SET k").contains(FULL));

@@ -179,8 +179,8 @@ fn a_large_collection_moves_in_parts_and_appears_at_once() {
                 assert_eq!(fixture.call("GET b"), "\"old\"");
                 fixture.collect_all();
                 fixture.time.advance(ABANDONED_AFTER_MS - 1);
-                fixture.executor.report_renames();
-                assert_eq!(fixture.executor.data.stats.abandoned_renames, []);
+                crate::executor::handlers::rename::report_renames(&mut fixture.executor.state);
+                assert_eq!(fixture.executor.state.data.stats.abandoned_renames, []);
             }
         });
         assert!(outcome == RenameOutcome::Renamed && n_parts > 1, "{add}");

@@ -25,7 +25,7 @@ fn large_shard() -> Fixture {
         shard.call(line);
     }
     shard.sync();
-    shard.executor.table_bytes = u64::MAX;
+    shard.executor.listings.table_bytes = u64::MAX;
     shard
 }
 
@@ -34,7 +34,7 @@ fn count_after(meanwhile: impl FnOnce(&mut Fixture)) -> (usize, bool) {
     let mut shard = large_shard();
     let count = ListRequest { ranges: vec![RingRange::FULL], max_examined: 100, max_found: 0 };
     let job = shard.executor.plan_listing(0, &count.command(&[])).unwrap();
-    shard.executor.add_scanned(job.run(&shard.store));
+    shard.executor.listings.add_scanned(job.run(&shard.store));
     meanwhile(&mut shard);
     let n_scans = shard.engine.faults().n_scans;
     let done = shard.list(&count).unwrap();
@@ -79,7 +79,7 @@ fn the_data_thread_of_a_large_shard_does_not_scan_for_a_router() {
         (CommandOutcome::Hold(Hold::Read), 0)
     ));
     let job = shard.executor.plan_listing(0, &command).unwrap();
-    shard.executor.add_scanned(job.run(&shard.store));
+    shard.executor.listings.add_scanned(job.run(&shard.store));
     let (outcome, n_scans) = execute(&mut shard, Prefetch::AfterMiss);
     assert_eq!((reply_of(outcome).0, n_scans), (reply_of(expected).0, 0));
 }

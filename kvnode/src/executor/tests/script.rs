@@ -48,10 +48,10 @@ fn a_message_waits_for_earlier_writes_that_its_script_has_not_read() {
     use router_protocol::feed::Request;
 
     let mut fixture = Fixture::new();
-    let mut events = fixture.executor.open_feed(1).unwrap();
+    let mut events = fixture.executor.state.open_feed(1).unwrap();
     let topic = resp::redis::Topic::shared(resp::redis::TopicKind::Channel, "news".into());
     for request in [Request::Count(topic, 1), Request::Start(None)] {
-        fixture.executor.handle_feed_request(1, request);
+        fixture.executor.state.handle_feed_request(1, request);
     }
     events.try_recv().expect("the start of the feed");
     let written = fixture.batch_of("SET k 1");

@@ -16,7 +16,7 @@ fn filled(max_buffer_bytes: usize) -> Fixture {
     shard.call(&format!("SADD {{z}}s{}", words(3, |n| format!(" {n:060}"))));
     shard.call(&format!("RPUSH {{z}}l{}", words(3, |n| format!(" {n:060} x {n:060}"))));
     shard.sync();
-    shard.executor.data.max_buffer_bytes = max_buffer_bytes;
+    shard.executor.state.data.max_buffer_bytes = max_buffer_bytes;
     shard
 }
 
@@ -36,7 +36,7 @@ fn check_spilled(lines: &[(&str, usize)]) {
         assert_eq!(small.reply(line), Reply::count(*count), "{line}");
         assert!(small.executor.released_batch() > batch, "{line} must spill");
         // The deletions of pages take most of this.
-        assert!(small.executor.data.writer.pending_bytes() < 16 * BUFFER_BYTES, "{line}");
+        assert!(small.executor.state.data.writer.pending_bytes() < 16 * BUFFER_BYTES, "{line}");
         large.call(line);
         small.collect_listed();
         large.collect_listed();
@@ -86,7 +86,7 @@ fn spilling_stops_before_the_disk_is_exhausted() {
     let mut shard = filled(BUFFER_BYTES);
     shard.engine.faults().free_bytes = Some(0);
     shard = shard.restarted();
-    shard.executor.data.max_buffer_bytes = BUFFER_BYTES;
+    shard.executor.state.data.max_buffer_bytes = BUFFER_BYTES;
     assert!(shard.call("ZREMRANGEBYRANK z 0 599").contains("no room for the pages"));
     assert_eq!(shard.reply("ZREMRANGEBYRANK z 0 -4"), Reply::count(N_MEMBERS - 3));
 }

@@ -26,7 +26,7 @@ fn a_path_has_the_time_limit_and_the_penalty_of_a_script() {
     shard.call(&line);
     let reply = shard.call(&line);
     assert!(reply.contains("this user's paths keep reaching the time limit"), "{reply}");
-    let limited = shard.executor.metrics.supervisor.workload().limited;
+    let limited = shard.executor.state.metrics.supervisor.workload().limited;
     assert!(limited[0].request.starts_with("the JSON path "), "{limited:?}");
     assert_eq!(shard.call("JSON.GET d [0]"), "\"0\"");
 }
@@ -34,7 +34,7 @@ fn a_path_has_the_time_limit_and_the_penalty_of_a_script() {
 #[test]
 fn a_path_is_killed_like_a_script() {
     let mut shard = with_document();
-    let supervisor = Arc::clone(&shard.executor.metrics.supervisor);
+    let supervisor = Arc::clone(&shard.executor.state.metrics.supervisor);
     let reply = std::thread::scope(|scope| {
         let write = scope.spawn(|| shard.call(&format!("JSON.SET d {SLOW_PATH} 8")));
         while supervisor.cancel(&Cancellation::Scripts { user: None }) == 0 && !write.is_finished()
@@ -51,14 +51,14 @@ fn a_path_is_killed_like_a_script() {
 fn a_command_that_has_started_ends_with_its_client_and_changes_nothing() {
     let mut shard = Fixture::new();
     assert_eq!(shard.call("RPUSH l 3 1 2"), "3");
-    shard.executor.metrics.supervisor.cancel(&Cancellation::Clients(vec![5]));
+    shard.executor.state.metrics.supervisor.cancel(&Cancellation::Clients(vec![5]));
     // Without time, a command reads the clock and looks for its client at every check.
     shard.limits().max_transaction_time = Duration::ZERO;
-    let limits = shard.executor.limits.per_request();
+    let limits = shard.executor.state.limits.per_request();
     for line in ["SORT_RO l", "LREM l 0 1"] {
         let command = &command(line);
         let spec = resp::commands::lookup(command.name()).unwrap();
-        let mut transaction = shard.executor.transaction(START_MS);
+        let mut transaction = shard.executor.state.transaction(START_MS);
         transaction.context.client = 5;
         let _ = transaction.check_limits();
         let call = Call { command, spec, keys: &[RecordKey::new(b"l")] };

@@ -14,7 +14,7 @@ fn a_request_counts_as_the_kind_of_the_commands_that_it_carries() {
     ] {
         let mut registry = Registry::default();
         let mut fixture = Fixture::new();
-        fixture.executor.metrics = Arc::new(Metrics::register(&mut registry));
+        fixture.executor.state.metrics = Arc::new(Metrics::register(&mut registry));
         fixture.run_as_router(line);
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).expect("metrics");

@@ -138,6 +138,6 @@ impl Fixture {
 
     fn wakeups(&mut self) -> Vec<Wakeup> {
         // At time 0, nothing has expired, however slowly the test runs.
-        self.executor.poll_locks(Duration::ZERO).map(|(_, wakeup)| wakeup).collect()
+        self.executor.state.poll_locks(Duration::ZERO).map(|(_, wakeup)| wakeup).collect()
     }
 }

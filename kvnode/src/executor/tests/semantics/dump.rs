@@ -245,7 +245,7 @@ fn every_type_is_restored_and_dumped_in_parts_through_a_small_buffer() {
         long_stream(),
     ] {
         let mut fixture = large_fixture();
-        fixture.executor.data.max_buffer_bytes = BUFFER_BYTES;
+        fixture.executor.state.data.max_buffer_bytes = BUFFER_BYTES;
         let batch = fixture.executor.released_batch();
         assert_eq!(restore(&mut fixture, &value), "OK");
         assert!(fixture.executor.released_batch() > batch, "the pages must be spilled");
@@ -273,7 +273,7 @@ fn a_member_that_is_repeated_in_a_later_part_changes_nothing() {
     let repeated = Value::Set(long_names().chain(long_names().take(1)).collect());
     for buffer_bytes in [256 << 10, 16 << 20] {
         let mut fixture = large_fixture();
-        fixture.executor.data.max_buffer_bytes = buffer_bytes;
+        fixture.executor.state.data.max_buffer_bytes = buffer_bytes;
         fixture.call("SET k old");
         assert_eq!(restore(&mut fixture, &repeated), "ERR Bad data format");
         assert_eq!(fixture.call("GET k"), "\"old\"");

@@ -159,7 +159,11 @@ fn a_long_hash_in_the_old_format_is_converted_by_the_next_write() {
     let texts = (0..1_000).flat_map(|n| [format!("f{n}"), n.to_string()]);
     let prefixed = |text: String| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
     let value = commands::Value { kind: Kind::Hash, bytes: texts.flat_map(prefixed).collect() };
-    fixture.executor.transaction(1_000_000).put(&RecordKey::new(b"h"), value, Some(1_100_000));
+    fixture.executor.state.transaction(1_000_000).put(
+        &RecordKey::new(b"h"),
+        value,
+        Some(1_100_000),
+    );
     assert_eq!(fixture.call("HGET h f999"), r#""999""#);
     assert_eq!(kind(&mut fixture), Kind::Hash);
     assert_eq!(fixture.call("HDEL h f0"), "1");

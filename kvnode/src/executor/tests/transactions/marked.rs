@@ -179,15 +179,15 @@ fn a_marked_read_waits_for_the_lease() {
 fn only_the_first_round_counts_lookups_and_reports_misses() {
     let mut shard = shard();
     shard.call("SET a 1");
-    let mut events = shard.executor.open_feed(1).unwrap();
-    let broker = &mut shard.executor.data.broker;
+    let mut events = shard.executor.state.open_feed(1).unwrap();
+    let broker = &mut shard.executor.state.data.broker;
     broker.set_notified_classes(|_| EventClasses::parse(b"Em").unwrap());
     broker.set_count(1, &Topic::shared(TopicKind::Channel, "__keyevent@0__:keymiss".into()), 1);
     broker.start(1, None);
     events.try_recv().expect("the start of the feed");
     for is_repeat in [false, true] {
         shard.send_marked("MGET a b", NO_MARK, is_repeat);
-        let lookups = shard.executor.data.stats.lookups;
+        let lookups = shard.executor.state.data.stats.lookups;
         assert_eq!((lookups.hits, lookups.misses), (1, 1));
         assert_eq!(events.try_recv().is_ok(), !is_repeat);
     }

@@ -51,7 +51,7 @@ fn records_and_their_removals_move_with_a_handoff() {
     start_both(&mut source);
     source.step(3, &finish("c"));
     source.publish(&empty);
-    assert!(source.executor.locks.participant.is_idle());
+    assert!(source.executor.state.locks.participant.is_idle());
     source.expect_step_error(1, &finish("a"), "MOVED");
     let captured = queue.drain_durable(BatchNo::MAX, usize::MAX).into_iter();
     let records: Vec<_> = captured.map(|write| (write.key, write.record)).collect();
@@ -96,7 +96,7 @@ fn old_records_are_reported_to_routers() {
     let mut shard = shard();
     start_both(&mut shard);
     let reported = |shard: &mut Fixture, now| {
-        shard.executor.report_transactions(now);
+        shard.executor.state.report_transactions(now);
         let json = shard.executor.watch_view().borrow().revision.json().clone();
         let view: ShardView = serde_json::from_slice(&json).unwrap();
         Vec::from_iter(view.abandoned_transactions.iter().map(|it| (it.id, it.home)))

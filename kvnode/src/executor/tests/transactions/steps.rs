@@ -105,17 +105,23 @@ fn a_revoked_commit_changes_and_publishes_nothing() {
         origins: Origins::default(),
     };
     assert_eq!(shard.step(1, &request(grant.ticket)), Response::Revoked);
-    assert_eq!((shard.call("PTTL a"), shard.executor.metrics.published.get()), ("-1".into(), 0));
+    assert_eq!(
+        (shard.call("PTTL a"), shard.executor.state.metrics.published.get()),
+        ("-1".into(), 0)
+    );
     let ticket = shard.lock_key(2, "a");
     assert_eq!(shard.step(2, &request(ticket)), Response::Done);
-    assert_eq!((shard.call("PTTL a"), shard.executor.metrics.published.get()), ("7".into(), 1));
+    assert_eq!(
+        (shard.call("PTTL a"), shard.executor.state.metrics.published.get()),
+        ("7".into(), 1)
+    );
 }
 
 #[test]
 fn finishing_wakes_blocked_clients_without_delay() {
     let mut shard = shard();
-    let mut events = shard.executor.open_feed(1).unwrap();
-    shard.executor.data.broker.start(1, None);
+    let mut events = shard.executor.state.open_feed(1).unwrap();
+    shard.executor.state.data.broker.start(1, None);
     events.try_recv().expect("the start of the feed");
     shard.call_as_router("RINGKV.ATTEMPT 1 1 PEEK BLPOP a 0");
     shard.store_intent(1, vec![put("a", "new")]);

@@ -88,7 +88,7 @@ impl Fixture {
     }
 
     pub(super) fn reported_units(&mut self, later: Duration) -> Vec<u64> {
-        self.executor.report_transactions(since_boot() + later);
+        self.executor.state.report_transactions(since_boot() + later);
         let json = self.executor.watch_view().borrow().revision.json().clone();
         let view: ShardView = serde_json::from_slice(&json).unwrap();
         view.abandoned_units.iter().map(|unit| unit.id).collect()
@@ -109,7 +109,7 @@ fn a_part_is_answered_after_its_commit_and_applied_by_its_finish() {
     assert_eq!([shard.call("PTTL timed"), shard.call("HGET h f")], ["5000", "\"1\""]);
 
     shard.sync();
-    let batch = shard.executor.data.writer.open_batch();
+    let batch = shard.executor.state.data.writer.open_batch();
     let outcome = shard.send(2, &Step::Run(part(&["SET a 2"])));
     assert!(matches!(outcome, CommandOutcome::Reply(_, awaited) if awaited == batch));
     let outcome = shard.send(3, &Step::Run(Part { is_atomic: true, ..part(&["SET b 2"]) }));
@@ -206,7 +206,8 @@ fn parts_wait_in_the_order_of_their_age_and_wound_younger_tickets() {
     shard.send(1, &COMMIT);
     assert_eq!(shard.wakeups(), [Wakeup::Transaction(3)]);
     assert_eq!(shard.vote(3, &["INCR a", "INCR c"]), ":2 :1");
-    let woken = Vec::from_iter(shard.executor.poll_locks(since_boot() + Duration::from_secs(1)));
+    let woken =
+        Vec::from_iter(shard.executor.state.poll_locks(since_boot() + Duration::from_secs(1)));
     assert_eq!(woken.len(), 2, "every wait ends");
 }
 
@@ -225,7 +226,7 @@ fn a_marker_stays_until_its_router_or_recovery_drops_it() {
     assert_eq!(shard.reported_units(ABANDONED_AFTER + MARKER_LIFETIME), [0; 0]);
     shard.router.receipts = None;
     for minutes in [0, 1] {
-        shard.executor.data.writer.receipts().expire(Duration::from_mins(minutes));
+        shard.executor.state.data.writer.receipts().expire(Duration::from_mins(minutes));
     }
     assert_eq!(shard.reported_units(Duration::ZERO), [2]);
     shard.send(2, &Step::Collect);
@@ -257,7 +258,7 @@ fn a_part_keeps_to_its_deadline() {
 #[test]
 fn a_part_pages_a_string_that_exceeds_the_buffer_for_pages() {
     let mut shard = voter();
-    shard.executor.data.max_buffer_bytes = 8 << 10;
+    shard.executor.state.data.max_buffer_bytes = 8 << 10;
     shard.call(&format!("SET long {}", "x".repeat(100_000)));
     assert_eq!(shard.vote(1, &["APPEND long y"]), ":100001");
     shard.send(1, &COMMIT);
@@ -289,18 +290,18 @@ fn a_message_is_published_by_the_finish_of_a_committed_unit() {
     for id in [1, 2] {
         assert_eq!(shard.vote(id, &["PUBLISH news x"]), ":0");
     }
-    assert_eq!(shard.executor.metrics.published.get(), 0);
+    assert_eq!(shard.executor.state.metrics.published.get(), 0);
     let mut shard = shard.restarted();
     shard.send(1, &ABORT);
     assert!(matches!(shard.send(2, &COMMIT), CommandOutcome::ReplyWhenDurable(..)));
     shard.send(2, &COMMIT);
-    assert_eq!(shard.executor.metrics.published.get(), 1);
+    assert_eq!(shard.executor.state.metrics.published.get(), 1);
 }
 
 #[test]
 fn a_part_declines_instead_of_dropping_its_events() {
     let mut shard = voter();
-    shard.executor.data.broker.set_notified_classes(|_| EventClasses(u16::MAX));
+    shard.executor.state.data.broker.set_notified_classes(|_| EventClasses(u16::MAX));
     assert_eq!(shard.try_part(1, part(&["SET a 1"])), Err(Decline::Unfit));
 }
 
@@ -349,10 +350,10 @@ fn a_handoff_captures_a_finish_under_a_new_version_and_waits_for_it() {
     };
     shard.vote(1, &["SET a 1"]);
     let queue = shard.open_capture(range_of("a").into(), 1 << 20);
-    let opened_at = shard.executor.data.clock.last_version();
+    let opened_at = shard.executor.state.data.clock.last_version();
     assert_eq!(drain(&mut shard), None);
     shard.send(1, &COMMIT);
-    assert_eq!(drain(&mut shard), Some(shard.executor.data.writer.open_batch()));
+    assert_eq!(drain(&mut shard), Some(shard.executor.state.data.writer.open_batch()));
     let captured = queue.drain_durable(BatchNo::MAX, usize::MAX);
     assert!(matches!(&captured[..], [write] if write.version > opened_at));
     assert_eq!(shard.try_part(2, part(&["GET a"])), Err(Decline::Unfit));

@@ -7,7 +7,7 @@ fn a_committed_list_wakes_a_waiter_for_each_element() {
     let mut shard = shard();
     let mut feed = shard.block_six("BRPOP queue 0");
     shard.call("RPUSH template a b c");
-    let record = shard.executor.data.writer.get(&key("template")).unwrap().0.unwrap();
+    let record = shard.executor.state.data.writer.get(&key("template")).unwrap().0.unwrap();
     let value = commands::Value { kind: store::Kind::List, bytes: record.value.unwrap() };
     let write = Write::Put { value, expiry_ms: None, change: Change::Content };
     shard.store_intent(1, vec![(key("queue"), write)]);
@@ -44,7 +44,7 @@ fn a_script_that_pushes_and_trims_runs_while_plain_pushes_yield() {
     let _feed = shard.block_six("BLPOP queue 0");
     shard.call("RPUSH queue a");
     assert!(shard.meets_lock(SCRIPT));
-    let (woken, now) = (&mut shard.executor.locks.woken, shell::clock::since_boot());
+    let (woken, now) = (&mut shard.executor.state.locks.woken, shell::clock::since_boot());
     woken.note_delayed(key("queue").point(), now);
     woken.poll(now + Duration::from_millis(100));
     woken.remove_feed(1, now + Duration::from_secs(3_600));
@@ -58,6 +58,6 @@ fn the_woken_clients_of_a_router_that_has_gone_hold_nobody_up() {
     let _feed = shard.block_six("BLPOP queue 0");
     shard.call("RPUSH queue a");
     assert!(shard.meets_lock("DEL queue"));
-    shard.executor.close_feed(1);
+    shard.executor.state.close_feed(1);
     assert_eq!(shard.call("DEL queue"), "1");
 }
