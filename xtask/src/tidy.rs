@@ -3,6 +3,7 @@
 
 mod cycles;
 mod docs;
+mod impls;
 mod layers;
 pub(crate) mod links;
 mod manifests;
@@ -74,6 +75,7 @@ fn check(files: &[File]) -> Vec<String> {
     links::check(files, &mut violations);
     layers::check(files, &mut violations);
     cycles::check(files, &mut violations);
+    impls::check(files, &mut violations);
     versions::check(files, &mut violations);
     violations.0
 }
