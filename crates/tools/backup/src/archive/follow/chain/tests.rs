@@ -156,6 +156,7 @@ fn an_accepted_loss_is_a_gap_even_if_its_shard_has_left() {
     let gaps = [(3, 0), (4, 1), (90, 1)].map(|(second, n_losses)| {
         let mut cut = cut_of(second, if n_losses == 0 { &["a", "b"] } else { &["a"] });
         cut.source.losses = Some(vec![crate::loss::tests::lost("b", 1); n_losses]);
+        chain.tracks.values_mut().for_each(|track| track.marker = cut.marker);
         chain.close(&cut).unwrap().name.follows_gap
     });
     assert_eq!(gaps, [false, true, false]);
