@@ -1,7 +1,9 @@
 //! Shell. Checks the public ports of a local cluster and allocates the internal ones.
 
+use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -14,10 +16,15 @@ use crate::output::terminal::Terminal;
 /// the ephemeral range, an outgoing connection could take a host's port while the host restarts.
 const RANGE: std::ops::Range<u16> = 10_000..32_000;
 const MAX_ATTEMPTS: usize = 1_000;
+/// Each reservation takes a file descriptor, so a large cluster keeps only its latest ones.
+const MAX_RESERVATIONS: usize = 256;
 /// Interval between checks of a port that is in use.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Shorter waits are not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+/// The ports that this process has reserved, oldest first.
+static RESERVATIONS: Mutex<VecDeque<(u16, UdpSocket)>> = Mutex::new(VecDeque::new());
 
 /// Whether `address` can be bound.
 pub(super) fn is_free(address: SocketAddr) -> io::Result<bool> {
@@ -81,15 +88,31 @@ pub(super) fn wait_until_all_free(ports: &[u16], wait: Duration) {
     }
 }
 
-/// Returns the stored ports if all are free and none is in `taken`. Otherwise allocates new ones.
+/// Reserves the stored ports if all are free and none is in `taken`, and otherwise new ones.
 pub(super) fn choose<const N: usize>(stored: [u16; N], taken: &[u16]) -> anyhow::Result<[u16; N]> {
-    let is_free = |port: u16| port != 0 && !taken.contains(&port) && is_free_on_loopback(port);
+    let is_free = |port: u16| port != 0 && !taken.contains(&port) && reserve(port);
     if stored.into_iter().all(is_free) { Ok(stored) } else { pick_random(is_free) }
 }
 
-/// Returns `N` distinct free ports on the loopback address.
+/// Reserves `N` distinct free ports on the loopback address.
 pub(crate) fn free_ports<const N: usize>() -> anyhow::Result<[u16; N]> {
-    pick_random(is_free_on_loopback)
+    pick_random(reserve)
+}
+
+/// Whether `port` is free and now reserved for this process and its children.
+///
+/// A child binds its TCP port only some time after the choice, and again after each restart.
+/// Holding the UDP port of the same number keeps other clusters from choosing it meanwhile.
+fn reserve(port: u16) -> bool {
+    let mut reservations = RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    if !reservations.iter().any(|(reserved, _)| *reserved == port) {
+        let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)) else { return false };
+        if reservations.len() == MAX_RESERVATIONS {
+            reservations.pop_front();
+        }
+        reservations.push_back((port, socket));
+    }
+    is_free_on_loopback(port)
 }
 
 fn is_free_on_loopback(port: u16) -> bool {
@@ -127,5 +150,17 @@ mod tests {
         assert!(other.iter().all(|port| !taken.contains(port)), "{other:?}");
         let planned = choose(first, &[first[1]]).expect("free ports");
         assert!(!planned.contains(&first[1]), "{planned:?}");
+    }
+
+    #[test]
+    fn two_clusters_do_not_choose_a_port_on_which_nobody_listens_yet() {
+        let [ours] = choose([0], &[]).expect("a free port");
+        let refused = UdpSocket::bind((Ipv4Addr::LOCALHOST, ours)).expect_err("reserved");
+        assert_eq!(refused.kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(choose([ours], &[]).expect("a free port"), [ours]);
+
+        let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let theirs = reservation.local_addr().expect("bound").port();
+        assert_ne!(choose([theirs], &[]).expect("a free port"), [theirs]);
     }
 }
