@@ -146,6 +146,35 @@ fn the_documents_and_limits_of_0_5_0_open_whole_and_can_move() -> anyhow::Result
     })
 }
 
+/// These fixtures are `store-format-15` and that of 0.5.0, after 0.6.0 has finalized them, changed
+/// a setting and filled database 10. Their stores have formats 17 and 18, with compressed logs.
+#[test]
+fn the_paged_strings_and_compressed_logs_of_0_6_0_open_whole_and_can_move() -> anyhow::Result<()> {
+    scenario(async {
+        for (fixture, sizes) in [("release-0.6.0", [2, 1]), ("release-0.6.0-replicated", [3, 4])] {
+            let mut cluster = open(fixture, sizes[0]).await?;
+            for shards in sizes {
+                cluster.change("/scale", json!({ "shards": shards })).await?;
+                cluster.wait_settled(shards).await?;
+                require_contents_of_0_3_0(&cluster).await?;
+                let mut client = cluster.client().await?;
+                for (command, expected) in [
+                    ("SELECT 10", "OK"),
+                    ("GETRANGE paged 300000 -1", "middleend"),
+                    ("GETBIT paged 7", "1"),
+                    ("MGET a b c d", "[1 2 3 4]"),
+                    ("LINDEX logged 1999", "element-2000"),
+                    ("CONFIG GET slowlog-log-slower-than", "[slowlog-log-slower-than 4711]"),
+                ] {
+                    client.require(command, expected).await?;
+                }
+            }
+            cluster.stop().await?;
+        }
+        Ok(())
+    })
+}
+
 pub(crate) async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
     let mut cluster = unpack(fixture, shards)?;
     cluster.start_with(&[]).await?;
