@@ -100,7 +100,7 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
             continue;
         }
         let warnings = warnings(&cluster, &command);
-        assert_eq!(warnings.contains("set json-documents to"), is_on != was_on, "{warnings}");
+        assert_eq!(warnings.contains("json-documents is now"), is_on != was_on, "{warnings}");
         assert_eq!(has_documents(&cluster), is_on, "{command}");
     }
     assert_eq!(connect(cluster.local.resp).call("JSON.GET document"), "[1]");

@@ -81,7 +81,7 @@ fn a_restore_changes_no_answer_in_a_database_that_is_in_use() {
     cluster.send_commands("SELECT 2\r\nSET setting volume");
     let restore = |options| warnings(&cluster, &format!("restore {OLD_BACKUP} {options}"));
     let mapped = restore("--db 0:3");
-    assert!(mapped.contains("set json-documents@3 to 'no'") && !mapped.contains("CLUSTER"));
+    assert!(mapped.contains("json-documents@3 is now 'no'") && !mapped.contains("CLUSTER"));
     assert!(restore("--only h*").contains("CONFIG SET standalone-databases"));
     assert_eq!(answering(&cluster.local), [0]);
     assert!(restore("--only *").contains("refuses CLUSTER in database 2,3;"));

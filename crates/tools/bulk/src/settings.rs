@@ -117,7 +117,7 @@ impl Cluster {
             let (target, text) = (target.to_string(), (target.setting.format)(wanted));
             progress.warn(match (is_set, may_change) {
                 (true, _) => {
-                    format!("set {target} to '{text}', as in the source; CONFIG SET changes it")
+                    format!("{target} is now '{text}', as in the source; CONFIG SET changes it")
                 }
                 (_, true) if is_required => return Err(Error::SettingRefused { target, text }),
                 (_, false) if is_required => return Err(Error::SettingInUse { target, text }),

@@ -61,7 +61,7 @@ impl Adoption<'_> {
                 }));
             }
             self.progress.warn(format!(
-                "set {target} to '{text}', for the behavior of the source; CONFIG SET changes it"
+                "{target} is now '{text}', for the behavior of the source; CONFIG SET changes it"
             ));
         }
         Ok(())
