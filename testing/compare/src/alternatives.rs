@@ -4,7 +4,7 @@
 mod archive;
 mod backup;
 mod cached;
-mod chart_files;
+pub(crate) mod chart_files;
 mod collections;
 mod cross_shard;
 mod dataset;

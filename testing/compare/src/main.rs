@@ -7,6 +7,7 @@ mod failover;
 mod figures;
 mod goals;
 mod local_cluster;
+mod manual;
 mod processes;
 mod redis_client;
 mod rounds;
@@ -43,6 +44,9 @@ enum Benchmark {
     /// The headline comparisons of a release, as a page of the manual and a chart; takes about 30
     /// minutes
     Release(alternatives::headline::Options),
+    /// The further measurements of a release, as the manual's page of benchmarks; requires root and
+    /// cgroup v1
+    Manual,
     #[command(flatten)]
     Comparison(alternatives::Comparison),
     /// How long clients pause when a leader is killed, frozen or cut off: ringkv against etcd and
@@ -71,9 +75,6 @@ struct GlobalOptions {
     /// Install missing programs with apt-get and micromamba
     #[arg(long, global = true)]
     install: bool,
-    /// The default; accepted so that existing scripts keep working
-    #[arg(long, global = true, hide = true, conflicts_with = "install")]
-    no_install: bool,
 }
 
 fn main() -> ExitCode {
@@ -95,6 +96,7 @@ fn run(Cli { benchmark, options: global }: &Cli) -> anyhow::Result<()> {
     );
     match benchmark {
         Benchmark::Release(options) => alternatives::headline::run(options, global),
+        Benchmark::Manual => manual::run(global),
         Benchmark::Comparison(comparison) => alternatives::run(comparison, global),
         Benchmark::Failover(options) => failover::run(options, global),
         Benchmark::Figures(options) => figures::run(options, global),
@@ -120,7 +122,6 @@ mod tests {
     #[test]
     fn packages_are_installed_only_on_request() {
         assert!(!parse("path").options.install);
-        assert!(!parse("path --no-install").options.install);
         assert!(parse("path --install").options.install);
     }
 }

@@ -12,7 +12,7 @@ pub(super) fn write_chart(path: &Path, csv: &str) -> anyhow::Result<()> {
     write(path, &plot::draw(csv, None, None, Format::Svg)?)
 }
 
-pub(super) fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
+pub(crate) fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
     let created = path.parent().map_or(Ok(()), fs::create_dir_all);
     let written = created.and_then(|()| fs::write(path, contents));
     written.with_context(|| format!("cannot write {}", path.display()))?;

@@ -79,7 +79,7 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
     }
     conda::test_servers().install(global.install)?;
     let program = release::given_or_built(global.program.as_deref())?;
-    let conditions = conditions(&program, options, global)?;
+    let conditions = conditions(&program, options.needs_all_peers(), global)?;
     print!("{}", conditions.table());
     let mut sections = Vec::new();
     for part in options.parts() {
@@ -115,16 +115,20 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
     }
     let out = root().join(&options.out);
     let csv = page::csv(&conditions, &sections)?;
-    write(&out.join(PAGE), page::markdown(&conditions, &sections).as_bytes())?;
+    write(
+        &out.join(PAGE),
+        page::markdown(&conditions, options.seconds.get(), &sections).as_bytes(),
+    )?;
     for curves in sections.iter().filter_map(|section| section.curves.as_ref()) {
         write_chart(&out.join(curves.chart()), &curves.csv())?;
     }
     write_chart(&out.join(CHART), &csv)
 }
 
-fn conditions(
+/// Collects the versions and the hardware of a run. Without `has_all_peers`, only Valkey counts.
+pub(crate) fn conditions(
     program: &Path,
-    options: &Options,
+    has_all_peers: bool,
     global: &GlobalOptions,
 ) -> anyhow::Result<Conditions> {
     let shell = |script| {
@@ -136,7 +140,7 @@ fn conditions(
         ("redis-benchmark", version("redis-benchmark")?),
         ("Valkey", version(conda::test_servers().program("valkey-server"))?),
     ];
-    if options.needs_all_peers() {
+    if has_all_peers {
         peers.extend([
             ("Kvrocks", version(kvrocks_environment().program("kvrocks"))?),
             ("Redis", version("redis-server")?),
@@ -152,7 +156,6 @@ fn conditions(
         cpu: shell("LC_ALL=C lscpu | sed -n 's/^ *Model name: *//p' | head -n 1")?,
         cores: std::thread::available_parallelism()?.get(),
         peers,
-        seconds: options.seconds.get(),
     })
 }
 

@@ -27,7 +27,7 @@ const METHOD: &str = "\
 ";
 
 /// What was measured, where and when.
-pub(super) struct Conditions {
+pub(crate) struct Conditions {
     pub(super) version: String,
     /// The commit of the working tree. A binary given with `--program` may be of another.
     pub(super) commit: String,
@@ -37,11 +37,10 @@ pub(super) struct Conditions {
     pub(super) cores: usize,
     /// The name and version of each other program.
     pub(super) peers: Vec<(&'static str, String)>,
-    pub(super) seconds: u32,
 }
 
 impl Conditions {
-    pub(super) fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         let build = if self.is_dist { "`dist` build of" } else { "given with `--program` at" };
         let own = [
             ("ringkv", format!("{}, {build} commit `{}`", self.version, self.commit)),
@@ -81,7 +80,7 @@ fn headlines(sections: &[Section]) -> (Vec<Ratio>, Vec<String>) {
     (ratios, notes)
 }
 
-pub(super) fn markdown(conditions: &Conditions, sections: &[Section]) -> String {
+pub(super) fn markdown(conditions: &Conditions, seconds: u32, sections: &[Section]) -> String {
     let (ratios, notes) = headlines(sections);
     let summary = ratios_table(ratios.iter());
     let notes: String = notes.iter().map(|note| format!("- {note}\n")).collect();
@@ -94,11 +93,10 @@ pub(super) fn markdown(conditions: &Conditions, sections: &[Section]) -> String 
          ![The ratios of the following table](../{CHART})\n\n\
          {summary}\nThe letters give the shape and the size of ringkv:\n\n\
          {notes}\n{sections}## Method\n\n{}\n\
-         - In each round, the systems take turns of about {} s. Their order alternates.\n\
+         - In each round, the systems take turns of about {seconds} s. Their order alternates.\n\
          {METHOD}",
         conditions.version,
         conditions.table(),
-        conditions.seconds,
     )
 }
 

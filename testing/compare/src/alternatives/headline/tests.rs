@@ -48,7 +48,6 @@ fn conditions(is_dist: bool) -> Conditions {
         cpu: "Xeon".into(),
         cores: 2,
         peers: vec![("Valkey", "9.1.0".into())],
-        seconds: 1,
     }
 }
 
@@ -117,7 +116,7 @@ fn the_cost_is_that_of_all_servers_and_is_compared_with_its_goal() {
 #[test]
 fn the_page_and_the_chart_give_the_shape_of_each_headline() {
     let sections = [Section { shape: "apart".into(), ..section(9) }, section(9), section(9)];
-    let text = page::markdown(&conditions(true), &sections);
+    let text = page::markdown(&conditions(true), 1, &sections);
     assert_contains(&text, "- (a) apart - (b) one thread ## Keys Shape and size: apart.");
     assert_eq!(text.matches("| (b) Pipelined GET").count(), 2);
     let csv = page::csv(&conditions(true), &sections).unwrap();
@@ -126,7 +125,7 @@ fn the_page_and_the_chart_give_the_shape_of_each_headline() {
 
 #[test]
 fn the_page_repeats_the_headlines_and_states_the_conditions() {
-    let text = page::markdown(&conditions(true), &[section(9)]);
+    let text = page::markdown(&conditions(true), 1, &[section(9)]);
     assert_eq!([text.matches("GET of").count(), text.matches("SET of").count()], [3, 2]);
     for part in ["1.2.3, `dist` build of commit `abc`", "2026-01-02", "Xeon, 2 cores", "9.1.0"] {
         assert_contains(&text, part);
@@ -155,7 +154,7 @@ fn throughput_by_shards_has_a_table_and_a_chart() {
     curves.add("GETs", &rounds, |rate| *rate);
     let svg = plot::draw(&curves.csv(), None, None, Format::Svg).unwrap();
     assert_contains(&String::from_utf8(svg).unwrap(), "Throughput by the number of shards");
-    let text = page::markdown(&conditions(true), &[Section::of_curves("Shards", curves)]);
+    let text = page::markdown(&conditions(true), 1, &[Section::of_curves("Shards", curves)]);
     assert_contains(&text, "(../figures/by-shards.svg)");
     assert_contains(&text, "| GETs | 100 | 200 | 390 | 750 |");
 }
