@@ -73,7 +73,7 @@ pub(crate) struct StatusResponse {
     /// `None` from a coordinator.
     pub(crate) problems: Option<Vec<Problem>>,
     /// The load of the users that the caller may see.
-    pub(crate) users: Vec<router::UserStatus>,
+    pub(crate) users: router::UserList,
 }
 
 impl TryFrom<Value> for StatusResponse {
@@ -83,7 +83,7 @@ impl TryFrom<Value> for StatusResponse {
         let status = Status::deserialize(&json)?;
         let router = json.get("router").map(RouterStatus::deserialize).transpose()?;
         let problems = json.get("problems").map(Vec::deserialize).transpose()?;
-        let users = json.get("users").map(Vec::deserialize).transpose()?.unwrap_or_default();
+        let users = router::UserList::deserialize(&json)?;
         Ok(Self { json, status, router, problems, users })
     }
 }

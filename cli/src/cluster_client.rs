@@ -64,6 +64,24 @@ impl ClusterClient {
         bulk::Cluster::new(self.base.clone(), self.client.clone())
     }
 
+    /// Adds `--url` to the `ringkv` commands that `text` suggests between backticks. Without it,
+    /// they would act on the cluster at the default URL.
+    pub(crate) fn address_commands(&self, text: &str) -> String {
+        let needs_url = |part: &str| {
+            let command = part.strip_prefix("ringkv ").and_then(|it| it.split(' ').next());
+            command.is_some_and(|it| !["local", "certs"].contains(&it))
+                && !["ringkv import", "ringkv restore"].contains(&part)
+                && !part.contains(" --url ")
+                && !part.contains('\n')
+                && self.base != DEFAULT_URL
+        };
+        let parts = text.split('`').map(|part| match needs_url(part) {
+            true => format!("{part} --url {}", self.base),
+            false => part.to_owned(),
+        });
+        parts.collect::<Vec<_>>().join("`")
+    }
+
     /// Sends a GET request and parses the JSON response.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request(Method::GET, path, Bytes::new()).await
@@ -113,7 +131,9 @@ impl ClusterClient {
                 Some(error) => error.into(),
                 None if status.as_u16() == 503 => Failure::unavailable(problem),
                 // The detail explains a refused change. Its fixed title may call shards "servers".
-                None if matches!(status.as_u16(), 400 | 409) => Failure::other(problem.detail),
+                None if matches!(status.as_u16(), 400 | 409) => {
+                    Failure::other(self.address_commands(&problem.detail))
+                }
                 None => Failure::other(problem),
             },
             Err(_) => Failure::other(format!("{}{path} returned {status}", self.base)),
@@ -190,6 +210,14 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 mod tests {
     use super::*;
     use crate::options::tls::TlsOptions;
+
+    #[test]
+    fn suggested_commands_name_the_cluster_unless_it_is_the_default_one() {
+        let text = "see `ringkv local`, or run `ringkv replication-factor 1` first";
+        let addressed = |url| ClusterClient::new(url).unwrap().address_commands(text);
+        assert_eq!(addressed(DEFAULT_URL), text);
+        assert_eq!(addressed("http://kv:1"), text.replace(" 1`", " 1 --url http://kv:1`"));
+    }
 
     #[test]
     fn a_tls_option_changes_the_default_url_and_contradicts_plaintext() {

@@ -86,6 +86,9 @@ impl Counting {
         let mut published = None;
         let (mut last_round, mut n_commands) = (Instant::now(), 0);
         let mut waiting: Vec<Waiting> = Vec::new();
+        let stored = Stored { is_uncounted: true, ..Stored::default() };
+        let _ = self.requests.send(ControlRequest::Stored { stored, large_keys: Vec::new() });
+        let mut has_counted = false;
         // Count as soon as the ranges are known, so that a failover does not show an empty shard.
         tokio::select! {
             _ = self.owned.changed() => self.owned.mark_changed(),
@@ -109,8 +112,11 @@ impl Counting {
             {
                 let token = drain.clone();
                 let work = move || (counter.count(&round, || token.is_draining()), counter);
-                let Ok((report, returned)) = shell::blocking::run(work).await else { return };
+                let Ok((mut report, returned)) = shell::blocking::run(work).await else { return };
                 counter = returned;
+                let is_complete = counter.slices.is_complete();
+                report.stored.is_uncounted = !has_counted && !is_complete;
+                has_counted |= is_complete && counter.slices.ring_share() > 0.0;
                 self.publish(report, &mut published);
             } else {
                 counter.credit.refill(elapsed);

@@ -3,6 +3,7 @@
 
 mod actions;
 mod queue;
+mod recent;
 mod refusals;
 
 use std::collections::BTreeSet;
@@ -14,12 +15,15 @@ use prometheus_client::metrics::counter::Counter;
 use resp::commands::printable;
 use resp::redis::{DEFAULT_USER, Session};
 use shard_api::Users;
+use shell::clock::{Clock as _, SystemClock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::actions::{Action, KeyFilter};
 pub(crate) use self::queue::Class;
 use self::queue::Queue;
+use self::recent::Recent;
+pub(crate) use self::recent::RecentEntry;
 pub(crate) use self::refusals::{Reason, Refusal, Refusals};
 
 /// How often the sums of repeated entries are checked for being due.
@@ -57,6 +61,7 @@ pub(crate) struct Entry {
 pub(crate) struct Audit {
     queue: Mutex<Queue>,
     has_entries: Notify,
+    recent: Mutex<Recent>,
     pub(crate) refusals: Mutex<Refusals>,
     /// The entries for which the queue had no room.
     pub(crate) dropped: Counter,
@@ -165,10 +170,16 @@ impl Audit {
             }
             let entries = self.queue.lock().take(Some(Instant::now()));
             if !entries.is_empty() {
+                self.recent.lock().add(&entries, SystemClock::new().unix_ms());
                 // It fails only if the process is ending.
                 drop(shell::blocking::run(move || entries.iter().for_each(write)).await);
             }
         }
+    }
+
+    /// The latest entries, newest first.
+    pub(crate) fn recent(&self) -> Vec<RecentEntry> {
+        self.recent.lock().newest_first()
     }
 
     /// Writes what is left when the router stops.

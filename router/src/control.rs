@@ -110,6 +110,7 @@ async fn sample(metrics: Arc<Metrics>) {
             has_faults: faults > earlier_faults,
             p50_ms: latency.quantile_ms(0.5),
             p99_ms: latency.quantile_ms(0.99),
+            exceeded_ms: latency.exceeded_ms(),
         });
         let threads = metrics.threads.iter().map(|thread| &thread.transactions);
         *metrics.transactions.lock() = transactions.sample(threads, SAMPLE_INTERVAL);

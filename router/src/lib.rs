@@ -37,7 +37,7 @@ pub use data::hot_paths;
 #[doc(hidden)]
 pub use http::guarded_route_list;
 pub use http::transactions::TransactionStatus;
-pub use http::users::UserStatus;
+pub use http::users::{UserList, UserStatus};
 pub use metrics::WritePause;
 pub use metrics::transactions::TransactionActivity;
 pub use metrics::users::UserLoad;

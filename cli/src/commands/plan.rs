@@ -35,10 +35,12 @@ Examples:
 
 pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
     let path = path((!args.balance).then(|| args.shards.get()));
-    let plan: Preview =
-        block_on(async { ClusterClient::from_options(&args.cluster)?.get(&path).await })?;
-    Terminal::print_document(args.json, &plan, text);
-    Ok(())
+    block_on(async {
+        let client = ClusterClient::from_options(&args.cluster)?;
+        let plan: Preview = client.get(&path).await?;
+        Terminal::print_document(args.json, &plan, |plan| client.address_commands(&text(plan)));
+        Ok(())
+    })
 }
 
 /// The request for a preview of this number of shards, or else of a balance.
@@ -50,7 +52,9 @@ pub(crate) fn path(shards: Option<u16>) -> String {
 pub(crate) fn text(plan: &Preview) -> String {
     let names = [("add", &plan.joining), ("remove", &plan.leaving)];
     let mut text = humanize::shard_change(plan.from, plan.to, names);
-    if plan.moves.is_empty() {
+    if plan.is_partial {
+        text.push_str("what would move is unknown, because not every shard has responded\n");
+    } else if plan.moves.is_empty() {
         text.push_str("nothing would move\n");
     } else {
         let rows: Vec<Vec<String>> = plan
@@ -89,17 +93,24 @@ pub(crate) fn text(plan: &Preview) -> String {
     text
 }
 
-/// Renders each shard before and after the change, with its load if that was considered.
+/// Renders each shard before and after the change, with the figures that a balance weighs.
 fn shard_table(shards: &[PreviewShard]) -> String {
     let mut header = vec!["shard", "size before", "size after"];
-    if shards.iter().any(|shard| shard.commands_per_second_before > 0) {
+    let has_stored = shards.iter().all(|shard| shard.stored_bytes_before.is_some());
+    let has_load = shards.iter().any(|shard| shard.commands_per_second_before > 0);
+    if has_stored {
+        header.extend(["compressed before", "compressed after"]);
+    }
+    if has_load {
         header.extend(["commands/s before", "commands/s after"]);
     }
     let row = |shard: &PreviewShard| {
-        let sizes = [shard.bytes_before, shard.bytes_after].map(humanize::bytes);
+        let stored = [shard.stored_bytes_before, shard.stored_bytes_after];
+        let stored = stored.into_iter().flatten().filter(|_| has_stored);
+        let sizes = [shard.bytes_before, shard.bytes_after].into_iter().chain(stored);
         let loads = [shard.commands_per_second_before, shard.commands_per_second_after];
-        let cells = [shard.name.clone()].into_iter().chain(sizes).chain(loads.map(humanize::count));
-        cells.take(header.len()).collect()
+        let cells = sizes.map(humanize::bytes).chain(loads.map(humanize::count));
+        [shard.name.clone()].into_iter().chain(cells).take(header.len()).collect()
     };
     humanize::table(&header, &shards.iter().map(row).collect::<Vec<_>>())
 }
@@ -140,10 +151,13 @@ mod tests {
             keys: 1_024,
             bytes: 102_400,
             estimated: true,
+            is_partial: false,
             shards: vec![PreviewShard {
                 name: "kv-0".into(),
                 bytes_before: 307_200,
                 bytes_after: 204_800,
+                stored_bytes_before: Some(3_072),
+                stored_bytes_after: Some(2_048),
                 ..PreviewShard::default()
             }],
             volumes: vec![PreviewVolume {
@@ -170,8 +184,8 @@ kv-1 -> kv-2     16.67 %     24   2.3 KiB
 
 total: 1,024 keys, 100.0 KiB (estimated)
 
-shard  size before  size after
-kv-0     300.0 KiB   200.0 KiB
+shard  size before  size after  compressed before  compressed after
+kv-0     300.0 KiB   200.0 KiB            3.0 KiB           2.0 KiB
 
 volume  replicas  used before  used after  capacity
 kv-0      3 -> 5    600.0 MiB   700.0 MiB   1.0 GiB
@@ -184,5 +198,6 @@ to apply the plan, run:
         );
         let idle = Preview { from: 3, to: 3, ..Preview::default() };
         assert_eq!(text(&idle), "from 3 to 3 shards\nnothing would move\n");
+        assert!(text(&Preview { is_partial: true, ..idle }).contains("would move is unknown"));
     }
 }

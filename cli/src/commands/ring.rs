@@ -1,7 +1,7 @@
 //! Shell. `ringkv ring`: shows how evenly the hash ring and the keys are spread over the shards.
 
 use clap::Args;
-use rebalance::Status;
+use rebalance::{ShardStatus, Status};
 use ring::{Distribution, Placement, Ring, RingDocument, ShardShare};
 
 use crate::cluster_client::{ClusterClient, block_on};
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
         }
         None => block_on(async {
             let status: Status = ClusterClient::from_options(&args.cluster)?.get("/status").await?;
-            Ok(distribution(&status))
+            distribution(&status)
         })?,
     };
     Terminal::print_document(args.json, &distribution, text);
@@ -71,19 +71,20 @@ fn simulated_ring(
     document.and_then(|document| Ring::from_document(&document)).map_err(Failure::usage)
 }
 
-/// The current distribution of the ring and the keys in a running cluster.
-fn distribution(status: &Status) -> Distribution {
-    let shards = status.shards.iter();
-    let shares = shards.clone().map(|shard| ShardShare {
-        name: shard.name.clone(),
-        ring_share: shard.ring_share,
-        keys: shard.keys,
-    });
-    Distribution {
-        max_over_mean: max_over_mean(shards.clone().map(|shard| shard.ring_share)),
-        keys_max_over_mean: max_over_mean(shards.map(|shard| shard.keys as f64)),
-        shards: shares.collect(),
+/// The current distribution of the ring and the keys in a running cluster. It fails unless every
+/// shard has been counted, because each figure depends on all of them.
+fn distribution(status: &Status) -> Result<Distribution, Failure> {
+    let mut shards = Vec::new();
+    for ShardStatus { name, ring_share, count, .. } in &status.shards {
+        let unknown = || format!("the keys of {name} are not known; try again when it is ready");
+        let keys = count.ok_or_else(|| Failure::unavailable(unknown()))?.keys;
+        shards.push(ShardShare { name: name.clone(), ring_share: *ring_share, keys });
     }
+    Ok(Distribution {
+        max_over_mean: max_over_mean(shards.iter().map(|shard| shard.ring_share)),
+        keys_max_over_mean: max_over_mean(shards.iter().map(|shard| shard.keys as f64)),
+        shards,
+    })
 }
 
 fn max_over_mean(values: impl ExactSizeIterator<Item = f64> + Clone) -> f64 {

@@ -5,7 +5,7 @@ mod usage;
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::{ColocatedDatabase, ListedKey, OversizedSlot, ShardStatus, Status};
+use rebalance::{ColocatedDatabase, ListedKey, OversizedSlot, ShardStatus, Status, Total};
 use ring::DatabaseSet;
 use router::TransactionStatus;
 use shard_api::CollectionSize;
@@ -48,12 +48,16 @@ Examples:
 The exit code is 0 whenever there is a status to show. Scripts should use `ringkv health`.";
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
-    let response =
-        block_on(async { ClusterClient::from_options(&args.cluster)?.status("/status").await })?;
+    let (response, text) = block_on(async {
+        let client = ClusterClient::from_options(&args.cluster)?;
+        let response = client.status("/status").await?;
+        let text = client.address_commands(&report(&response));
+        Ok((response, text))
+    })?;
     let pauses =
         response.router.as_ref().and_then(|router| humanize::write_pause(&router.write_pause));
     let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
-    Terminal::print_document(args.json, &response.json, |_| report(&response) + &pauses);
+    Terminal::print_document(args.json, &response.json, |_| format!("{text}{pauses}"));
     Ok(())
 }
 
@@ -79,13 +83,13 @@ fn shard_table(status: &Status) -> String {
                 shard.address.clone().unwrap_or_else(|| "-".into()),
                 cluster_api::name_of(&shard.role),
                 if shard.ready { "yes" } else { "no" }.into(),
-                humanize::count(shard.keys),
-                humanize::bytes(shard.bytes),
-                humanize::percent(shard.ring_share),
+                usage::cell(shard.count.map(|it| it.keys), humanize::count),
+                usage::cell(shard.count.map(|it| it.bytes), humanize::bytes),
+                usage::cell(shard.known_ring_share(), humanize::percent),
             ];
             row.extend(replication);
             row.resize(header.len(), "-".to_owned());
-            row.push(humanize::count(shard.commands_per_second));
+            row.push(usage::cell(shard.commands_per_second, humanize::count));
             row
         })
         .collect();
@@ -160,7 +164,11 @@ fn leader_changes(status: &Status, now_ms: u64) -> Option<String> {
 }
 
 fn text(status: &Status) -> String {
-    let keys = status.shards.iter().map(|shard| shard.keys).sum();
+    let keys = match status.total() {
+        Total::Unknown => "an unknown number of keys".to_owned(),
+        Total::AtLeast(count) => format!("at least {}", humanize::plural(count.keys, "key")),
+        Total::Complete(count) => humanize::plural(count.keys, "key"),
+    };
     let caveat = if status.rebalance.is_some() {
         " (estimated during the rebalance)"
     } else if status.shards.iter().any(|shard| !shard.ready) {
@@ -175,7 +183,7 @@ fn text(status: &Status) -> String {
         shard_table(status),
         status.epoch,
         humanize::plural(status.shards.len() as u64, "shard"),
-        humanize::plural(keys, "key"),
+        keys,
         caveat,
     );
     text.extend(status.version.iter().map(|version| format!("{version}\n")));
@@ -315,9 +323,8 @@ mod tests {
             address: (role == ShardRole::Member).then(|| "127.0.0.1:7001".into()),
             ready: role == ShardRole::Member,
             role,
-            keys,
-            bytes: keys * 1_024,
-            commands_per_second: keys * 2,
+            count: (keys > 0).then_some(rebalance::KeyCount { keys, bytes: keys * 1_024 }),
+            commands_per_second: (keys > 0).then_some(keys * 2),
             ring_share: 0.5,
             error: Some("a file cannot be read".into()),
             ..ShardStatus::default()
@@ -357,9 +364,9 @@ mod tests {
             "\
 shard         address     role  ready   keys    bytes  ring share  commands/s
 kv-0   127.0.0.1:7001   member    yes  1,200  1.2 MiB     50.00 %       2,400
-kv-1                -  joining     no      0      0 B     50.00 %           0
+kv-1                -  joining     no      -        -     50.00 %           -
 
-epoch 7, 2 shards, 1,200 keys (estimated during the rebalance)
+epoch 7, 2 shards, at least 1,200 keys (estimated during the rebalance)
 rebalance 1 -> 2 shards: 10/40 keys  10 B of 40 B  handoffs 0/0
   kv-0 -> kv-1  10/40 keys  10 B of 40 B  done
 kv-0: a file cannot be read

@@ -20,6 +20,7 @@ pub(crate) fn text(replication: &ReplicationStatus) -> String {
         SyncState::Empty => format!("{host} empty"),
         SyncState::Lagging => format!("{host} lagging"),
         SyncState::Diverged => format!("{host} diverged"),
+        _ if replication.joining.contains(host) => format!("{host} being added"),
         SyncState::Unreachable => format!("{host} unreachable"),
     });
     format!(

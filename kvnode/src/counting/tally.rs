@@ -68,6 +68,7 @@ impl Tally {
         let counts = whole(KEYS).zip(whole(EXPIRING));
         let counts = counts.map(|(keys, expiring)| (keys, expiring.min(keys)));
         Stored {
+            is_uncounted: false,
             databases: (0..).zip(counts).filter(|(_, (keys, _))| *keys > 0).collect(),
             bytes: self.n_bytes().round() as u64,
             database_bytes: (0..).zip(whole(BYTES)).filter(|(_, bytes)| *bytes > 0).collect(),

@@ -70,7 +70,8 @@ impl Fixture {
             {
                 let bytes = (key.key().len() + value.len()) as u64;
                 let databases = [(database, (1, u64::from(record.expiry_ms.is_some())))].into();
-                stored += &Stored { databases, bytes, database_bytes: [(database, bytes)].into() };
+                let database_bytes = [(database, bytes)].into();
+                stored += &Stored { databases, bytes, database_bytes, is_uncounted: false };
                 large_keys.push(LargeKey {
                     name: KeyName::new(database, key.key()),
                     bytes,

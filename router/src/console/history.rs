@@ -36,6 +36,8 @@ pub(crate) struct Sample {
     /// The latency at this router, or `None` if it forwarded no command.
     pub(crate) p50_ms: Option<f64>,
     pub(crate) p99_ms: Option<f64>,
+    /// The longest measurable latency, if it was exceeded. A quantile of it is a lower bound.
+    pub(crate) exceeded_ms: Option<f64>,
 }
 
 /// An event as the console shows it.
@@ -55,6 +57,8 @@ enum Change {
     Scaled {
         to: usize,
     },
+    Balancing,
+    Balanced,
     /// Another process serves the shard. Its host is `None` until it has reported one.
     NewProcess {
         shard: String,
@@ -72,6 +76,8 @@ impl Change {
                 ("scaling", format!("Scaling from {from} to {}", shards(to)))
             }
             Self::Scaled { to } => ("scaled", format!("Scaled to {}", shards(to))),
+            Self::Balancing => ("balancing", "Balancing the shards".to_owned()),
+            Self::Balanced => ("balanced", "Balanced the shards".to_owned()),
             Self::NewProcess { shard, previous: Placement::Replicated(_), host: None, .. } => {
                 ("failover", format!("Shard {shard} failed over"))
             }
@@ -115,8 +121,10 @@ pub(crate) struct History {
     changes: VecDeque<(u64, Change)>,
     /// The names of the ring's members in the latest table.
     members: Vec<String>,
-    /// The ownership at which the scaling in progress ends.
-    target: Option<RangeMap<String>>,
+    /// The epoch of its ring, and the ownership that the ring assigns.
+    target: (u64, RangeMap<String>),
+    /// The event with which the scaling or balance in progress ends.
+    ending: Option<Change>,
     processes: BTreeMap<String, Process>,
     pub(crate) evictions: Evictions,
 }
@@ -150,22 +158,30 @@ impl History {
         self.changes.iter().map(event).collect()
     }
 
-    /// Scaling starts when the number of members changes, and ends when they own their ranges.
+    /// Scaling starts when the number of members changes, and a balance when only their ranges do.
+    /// Either ends when the members own their ranges.
     pub(crate) fn observe_table(&mut self, table: &Table, now_ms: u64) {
         let Some(document) = &table.document else { return };
         self.processes.retain(|name, process| table.includes(name, process.incarnation));
         let members: Vec<String> = document.members.iter().map(|it| it.name.clone()).collect();
         let (from, to) = (self.members.len(), members.len());
-        let starts = from != 0 && from != to;
-        if starts {
-            self.push(now_ms, Change::Scaling { from, to });
-        }
-        if starts || (self.target.is_some() && members != self.members) {
-            self.target = Some(table.assignment());
+        if document.epoch != self.target.0 || members != self.members {
+            let assignment = table.assignment();
+            if from != 0 && from != to {
+                self.push(now_ms, Change::Scaling { from, to });
+                self.ending = Some(Change::Scaled { to });
+            } else if members == self.members
+                && assignment != self.target.1
+                && self.ending.is_none()
+            {
+                self.push(now_ms, Change::Balancing);
+                self.ending = Some(Change::Balanced);
+            }
+            self.target = (document.epoch, assignment);
         }
         self.members = members;
-        if self.target.take_if(|target| table.has_owners(target)).is_some() {
-            self.push(now_ms, Change::Scaled { to });
+        if let Some(ending) = self.ending.take_if(|_| table.has_owners(&self.target.1)) {
+            self.push(now_ms, ending);
         }
     }
 

@@ -42,7 +42,8 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         let remedy = format!("Writes that add data to it fail. Delete keys, or raise {setting}.");
         problems.push(Problem::new(Kind::DatabaseFull, summary, remedy).with_topic(TOPIC));
     }
-    let data_bytes = shards.iter().map(|shard| shard.bytes).fold(0, u64::saturating_add);
+    let data_bytes =
+        shards.iter().filter_map(|shard| Some(shard.count?.bytes)).fold(0, u64::saturating_add);
     let is_low = |usage: Usage| {
         usage.disk_used_share() >= ALMOST_FULL
             && usage.disk_free_bytes < AMPLE_DISK_BYTES.max(data_bytes)
@@ -108,8 +109,8 @@ fn small_cache(facts: &Facts<'_>, shards: &[ShardStatus]) -> Option<Problem> {
 /// The coordinator advises a balance however small the cluster is.
 fn imbalance(facts: &Facts<'_>) -> Option<Problem> {
     let shards = &facts.status.filter(|status| status.balance.is_advised)?.shards;
-    let size = |shard: &ShardStatus| shard.bytes as f64;
-    let load = |shard: &ShardStatus| shard.commands_per_second as f64;
+    let size = |shard: &ShardStatus| shard.count.unwrap_or_default().bytes as f64;
+    let load = |shard: &ShardStatus| shard.commands_per_second.unwrap_or(0) as f64;
     let fill = |shard: &ShardStatus| {
         let room = |usage: Usage| (size(shard) + usage.disk_free_bytes as f64).max(1.0);
         shard.usage.map_or(0.0, |usage| size(shard) / room(usage))

@@ -28,7 +28,7 @@ pub(super) fn problems(status: &Status) -> impl Iterator<Item = Problem> {
 fn hot_key(status: &Status) -> Option<Problem> {
     let is_busy = |name: &str| {
         let shard = status.shards.iter().find(|shard| shard.name == name);
-        shard.is_some_and(|shard| shard.commands_per_second >= MIN_BUSY_COMMANDS_PER_SECOND)
+        shard.is_some_and(|shard| shard.commands_per_second >= Some(MIN_BUSY_COMMANDS_PER_SECOND))
     };
     let mut keys = status.hot_keys.iter();
     let ListedKey { key, shard } =

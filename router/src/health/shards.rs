@@ -11,7 +11,7 @@ use shard_api::SyncState;
 use super::{Facts, Kind, Problem, TRANSITION_GRACE, list, sentence};
 use crate::routing::table::Owner;
 
-/// How long a new shard may take to start before scaling counts as blocked.
+/// How long a new shard or replica may take to start before that is a problem.
 const JOIN_GRACE: Duration = Duration::from_secs(30);
 
 struct Shards<'a> {
@@ -25,6 +25,7 @@ struct Shards<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault<'a> {
     Unreachable,
+    NotStarted,
     Diverged,
     Unhealthy(&'a str),
     Lagging,
@@ -200,7 +201,10 @@ impl<'a> Shards<'a> {
                     (Some(error), _) => Fault::Unhealthy(error),
                     (_, SyncState::Diverged) => Fault::Diverged,
                     (_, SyncState::Unreachable) if is_short && !explained.contains(&**host) => {
-                        Fault::Unreachable
+                        match group.joining.contains(host) {
+                            true => Fault::NotStarted,
+                            false => Fault::Unreachable,
+                        }
                     }
                     // New replicas lag while they are being filled.
                     (_, SyncState::Lagging | SyncState::CatchingUp { .. })
@@ -232,6 +236,13 @@ impl<'a> Shards<'a> {
                     .with_command(self.describe_pod(host))
                     .with_topic("replica-states")
                     .with_grace(self.grace)
+            }
+            Fault::NotStarted => {
+                let summary = format!("{subject} {has} not started.");
+                Problem::new(Kind::ReplicaUnhealthy, summary, self.check_host())
+                    .with_command(self.describe_pod(host))
+                    .with_topic("replica-states")
+                    .with_grace(JOIN_GRACE)
             }
             Fault::Diverged => {
                 let remedy = "Check the memory and disks of both machines, and then rebuild the \

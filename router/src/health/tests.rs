@@ -166,6 +166,13 @@ fn a_healthy_cluster_a_startup_and_a_rescale_show_nothing() {
     scaling.set_host("kv-2", SyncState::CatchingUp { percent: 5 });
     scaling.set_host("kv-3", SyncState::Lagging);
     assert_eq!(scaling.problems(), []);
+
+    scaling.set_host("kv-3", SyncState::Unreachable);
+    for group in scaling.status().shards.iter_mut().filter_map(|it| it.replication.as_mut()) {
+        group.joining.push("kv-3".into());
+    }
+    let [problem] = &scaling.problems()[..] else { panic!("{:?}", scaling.problems()) };
+    assert!(problem.summary.ends_with("not started.") && problem.grace > TRANSITION_GRACE);
 }
 
 #[test]
@@ -301,7 +308,7 @@ fn a_key_is_a_problem_only_if_it_dominates_a_busy_shard_or_is_very_large() {
     let summaries = |commands_per_second, share, bytes| {
         let (mut case, name) = (Case::new(false), |database| KeyName::new(database, b"a\n"));
         let status = case.status();
-        status.shards[0].commands_per_second = commands_per_second;
+        status.shards[0].commands_per_second = Some(commands_per_second);
         let key = HotKey { name: name(0), commands_per_second: 1, share };
         status.hot_keys.push(ListedKey { key, shard: "kv-0".into() });
         let key = LargeKey { name: name(2), bytes, collection: None };

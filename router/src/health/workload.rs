@@ -35,8 +35,9 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         let Some(culprit) = &workload.blocked_by else { continue };
         let summary = format!("Long scripts or commands are blocking shard {shard}.");
         let remedy = format!(
-            "The cause is {}. Other commands on that shard wait for it. SCRIPT KILL aborts a \
-             script, and CLIENT KILL USER also drops the user's queued commands.",
+            "The cause is {}. Other commands on that shard wait for it. On a new connection, \
+             SCRIPT KILL aborts a script, and CLIENT KILL USER also drops the user's queued \
+             commands.",
             workloads.describe(culprit)
         );
         problems.push(Problem::new(Kind::ShardBlocked, summary, remedy).with_topic(TOPIC));

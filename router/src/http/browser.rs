@@ -10,28 +10,27 @@ use axum::extract::State;
 use axum::http::{HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use resp::commands::{Denial, KeyPermission, Rights, Role};
+use resp::commands::{KeyPermission, Rights, Role};
 use resp::redis::{DataType, ErrorKind, cursor_at, parse_cursor, parse_integer};
 use resp::{Command, Value};
 use ring::Point;
 use serde_json::{Value as Json, json};
 
 use self::error::BrowseError;
-use self::page::{Cursor, Page, PageRequest};
+use self::page::{Cursor, Page, PageRequest, Source};
 use self::query::Query;
 pub(super) use self::reader::Limits;
 use self::reader::Reader;
-use self::sample::Sample;
 use self::search::{Found, Search};
 use super::routes::Routes;
 use super::{Api, HttpError, body};
-use crate::console::statistics;
 use crate::memory::Usage;
 
 mod data;
 mod error;
 mod groups;
 mod page;
+mod prefixes;
 mod query;
 mod reader;
 mod sample;
@@ -55,7 +54,7 @@ const DOWNLOAD_HEADERS: [(HeaderName, &str); 4] = [
 pub(super) fn routes() -> Routes {
     Routes::default()
         .confined_route(Method::GET, "/keys", Role::Read, keys)
-        .confined_route(Method::GET, "/keys/prefixes", Role::Read, prefixes)
+        .confined_route(Method::GET, "/keys/prefixes", Role::Read, prefixes::get)
         .confined_route(Method::GET, "/keys/value", Role::Read, value)
         .confined_route(Method::GET, "/keys/download", Role::Read, download)
 }
@@ -89,85 +88,6 @@ async fn keys(
         "progress": search::progress(search.scope, found.next),
     });
     Ok(respond(&api, &response))
-}
-
-async fn prefixes(
-    State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
-    uri: Uri,
-) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "prefix", "delimiter"])?;
-    let prefix = query.bytes("prefix").unwrap_or_default();
-    let delimiter = query.get("delimiter", "one byte", |it| <[u8; 1]>::try_from(it).ok())?;
-    let [delimiter] = delimiter.unwrap_or(*b":");
-    // The estimate rests on a sample of all keys.
-    if !rights.rules().has_all_keys(KeyPermission::R) {
-        return Err(BrowseError::Denied(Denial::Key("*".to_owned())).into());
-    }
-    let reader = Reader::open(&api, rights, query.database()?).await?;
-    let search = Search::new(reader.hash, prefix, b"*");
-    let mut sample = Sample::new(reader.hash, search.scope);
-    while let Some(start) = sample.next_page() {
-        let (reply, _account) = reader.call(search.command(start, sample::PAGE_KEYS, None)).await?;
-        sample.add(search.parse(&reply)?);
-        if !reader.has_spare_time() {
-            break;
-        }
-    }
-    let (stored, _) = statistics::totals(&api.statistics());
-    let n_stored = stored.databases.get(&reader.hash.database).map_or(0, |(n_keys, _)| *n_keys);
-    let mut estimate = sample.estimate(prefix.len(), delimiter, n_stored);
-    for (name, n_bytes) in large_keys(&api, &reader, prefix, &sample).await? {
-        estimate.add_large_key(&name, n_bytes, prefix.len(), delimiter);
-    }
-    let sizes = measure(&reader, &estimate.names_to_measure()).await?;
-    let mut rows = Vec::new();
-    for (prefix, group) in &estimate.prefixes {
-        let n_bytes = group.n_bytes(&sizes);
-        rows.push(
-            json!({ "prefix": data::name(prefix), "keys": group.n_keys(), "bytes": n_bytes }),
-        );
-    }
-    rows.sort_by_key(|row| std::cmp::Reverse(row["bytes"].as_u64()));
-    let may_miss_slots = prefix.is_empty() && !sample.is_complete() && !reader.hash.is_colocated();
-    let n_unsampled = if may_miss_slots { estimate.n_unsampled(n_stored) } else { 0 };
-    let response = json!({
-        "prefixes": rows,
-        "other": { "keys": estimate.other.n_keys(), "bytes": estimate.other.n_bytes(&sizes) },
-        "sampled_keys": sample.n_keys(),
-        "complete": sample.is_complete(),
-        "unsampled_keys": n_unsampled,
-    });
-    Ok(respond(&api, &response))
-}
-
-/// The names and sizes of the largest keys with this prefix that the shards have listed.
-async fn large_keys(
-    api: &Api,
-    reader: &Reader,
-    prefix: &[u8],
-    sample: &Sample,
-) -> Result<Vec<(Bytes, u64)>, BrowseError> {
-    let statistics = api.statistics();
-    let mut listed = Vec::new();
-    for key in statistics.values().flat_map(|shard| &shard.large_keys) {
-        let name = Bytes::from(key.name.to_bytes());
-        // A truncated name may be that of a sampled key, which must not count twice.
-        let is_ambiguous = key.name.truncated && sample.has_name_with(&name);
-        if key.name.database == reader.hash.database && name.starts_with(prefix) && !is_ambiguous {
-            listed.push((name, key));
-        }
-    }
-    listed.sort_by_key(|(_, key)| std::cmp::Reverse(key.bytes));
-    listed.truncate(MAX_SIZES_AT_ONCE);
-    // The lists lag behind, so a key may have shrunk or been deleted.
-    let names: Vec<Bytes> = listed.iter().map(|(name, _)| name.clone()).collect();
-    let sizes = measure(reader, &names).await?;
-    let sized = listed.into_iter().filter_map(|(name, key)| {
-        let n_bytes = if key.name.truncated { key.bytes } else { *sizes.get(&name)? };
-        Some((name, n_bytes))
-    });
-    Ok(sized.collect())
 }
 
 async fn value(
@@ -215,17 +135,29 @@ async fn value(
     Ok(respond(&api, &response))
 }
 
-/// Sends a whole string or document, the value of a hash's field, or a list's element.
+/// Sends a whole string or document, the value of a hash's field, a list's element, or the element
+/// that a page has truncated and given this `source`.
 async fn download(
     State(api): State<Api>,
     Extension(rights): Extension<Rights>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "key", "field", "index"])?;
+    let known = ["database", "key", "field", "index", "source", "containing"];
+    let query = Query::parse(uri.query(), &known)?;
+    let source = query.get("source", "the source of a truncated element", Source::parse)?;
+    let text = query.get("containing", "UTF-8 text", |it| String::from_utf8(it.to_vec()).ok())?;
     let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
     let index = query.get("index", "a whole number", parse_integer)?.map(|it| it.to_string());
     let reader = Reader::open(&api, rights, query.database()?).await?;
     let (kind, _) = reader.call(Command::new(&[&b"TYPE"[..], name])).await?;
+    if let Some(source) = source {
+        let kind = kind.as_bytes().and_then(|it| DataType::parse(it));
+        let request = source.request(kind.ok_or(BrowseError::NoSuchValue)?);
+        let (reply, account) =
+            reader.call(request.containing(text.as_deref()).command(name)).await?;
+        let value = source.find(&reply).ok_or(BrowseError::NoSuchValue)?.clone();
+        return Ok((DOWNLOAD_HEADERS, body::respond([value].into(), account)).into_response());
+    }
     let is_document = kind.as_bytes().is_some_and(|it| it == DataType::Json.name());
     let command = match (query.bytes("field"), index) {
         (None, None) if is_document => Command::new(&[&b"DUMP"[..], name]),

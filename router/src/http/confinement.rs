@@ -6,6 +6,7 @@ use shard_api::KeyName;
 use shard_api::health::{Health, Problem};
 
 const HIDDEN_ERROR: &str = "the details need the right to read all keys";
+const HIDDEN_REMEDY: &str = "Ask an admin, who can see the cause and the remedy.";
 
 /// Whether the user may be told of this key. A pattern cannot be matched against a truncated name.
 pub(super) fn is_visible(name: &KeyName, rights: &Rights) -> bool {
@@ -40,7 +41,9 @@ pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: &Rights) {
     if !rights.reads_all_keys() {
         *problems = Health::of(problems).problems;
     } else if rights.role() < Role::Admin {
-        problems.iter_mut().filter(|it| it.kind.names_user()).for_each(|it| it.remedy.clear());
+        for problem in problems.iter_mut().filter(|it| it.kind.names_user()) {
+            HIDDEN_REMEDY.clone_into(&mut problem.remedy);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use rebalance::Status;
 use resp::commands::{Rights, Role};
 use serde::Serialize;
-use shard_api::health::{Health, Problem};
+use shard_api::health::{Health, Kind, Problem};
 use shell::drain::DrainToken;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,6 +62,7 @@ pub(super) async fn check(api: &Api) -> Arc<Check> {
     let mut cached = api.0.health.0.lock().await;
     if let Some((at, check)) = &*cached
         && at.elapsed() < MAX_CHECK_AGE
+        && !has_become_ready(api, check)
     {
         return Arc::clone(check);
     }
@@ -71,6 +72,12 @@ pub(super) async fn check(api: &Api) -> Arc<Check> {
     let check = Arc::new(Check { status, problems });
     *cached = Some((Instant::now(), Arc::clone(&check)));
     check
+}
+
+/// Whether a check contradicts `/readyz`, for which clients wait before they ask.
+fn has_become_ready(api: &Api, check: &Check) -> bool {
+    check.problems.iter().any(|problem| problem.kind == Kind::NotReady)
+        && api.0.readiness.check(&api.0.tables.borrow()).is_ok()
 }
 
 /// Keeps checking, so that the metrics are current and a single request sees how long a problem has

@@ -21,8 +21,9 @@ use tokio::time::timeout;
 
 use super::kv::percent_decode;
 use super::routes::{Routes, check_command, check_database};
-use super::users::{self, UserId, UserStatus};
+use super::users::{self, UserId, UserList};
 use super::{Administration, Api, HttpError, health, status};
+use crate::audit::{Caller, RecentEntry};
 use crate::console::history::{Event, Sample};
 use crate::console::ring_layout::{RingLayout, position};
 use crate::health::Certificate;
@@ -73,9 +74,12 @@ struct Overview<'a> {
     #[serde(flatten)]
     check: &'a health::Check,
     backup: Option<LastBackup>,
-    users: Vec<UserStatus>,
+    #[serde(flatten)]
+    users: UserList,
     /// `None` unless the user may run SLOWLOG.
     slow_commands: Option<Vec<Value>>,
+    /// This router's latest audit entries. `None` unless the user is an admin.
+    audit: Option<Vec<RecentEntry>>,
     ring: Option<&'a RingLayout>,
     history: Vec<Sample>,
     events: Vec<Event>,
@@ -96,6 +100,7 @@ async fn overview(
     State(api): State<Api>,
     Extension(rights): Extension<Rights>,
     Extension(user): Extension<UserId>,
+    Extension(caller): Extension<Caller>,
     known: Result<Query<Known>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let Query(known) = known.map_err(|error| {
@@ -123,6 +128,7 @@ async fn overview(
         router: json!({
             "id": format!("{:032x}", inner.router.run_id),
             "name": *HOST_NAME,
+            "uptime_ms": inner.memory.started_at.elapsed().as_millis() as u64,
             "clients": inner.router.metrics.clients.load(Relaxed),
             "memory": shard_api::memory_usage(),
             "transactions": status::transactions(&api, &rights),
@@ -132,12 +138,15 @@ async fn overview(
             "required": inner.router.accounts.are_required(),
             "role": if rights.script_rules().is_some() { "custom" } else { rights.role().as_str() },
             "databases": rights.databases(),
+            "user": caller.user,
+            "sees_other_users": users::sees_others(&rights),
         }),
         check: &check,
         backup,
         users,
         slow_commands: (rights.role() == Role::Admin)
             .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
+        audit: (rights.role() == Role::Admin).then(|| inner.router.metrics.audit.recent()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
         events: history.events(),

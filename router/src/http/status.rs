@@ -26,7 +26,7 @@ use super::confinement::{filter_problems, filter_status, is_visible};
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::transactions::TransactionStatus;
-use super::users::{self, UserId, UserStatus};
+use super::users::{self, UserId, UserList};
 use super::{Administration, Api, HttpError};
 use crate::console::databases;
 use crate::console::statistics::unreachable;
@@ -50,7 +50,7 @@ pub(super) fn routes() -> Routes {
 
 /// What the router remembers between requests.
 pub(super) struct Memory {
-    started_at: Instant,
+    pub(super) started_at: Instant,
     /// The router's URL for clients on its own machine.
     url: String,
     problems: parking_lot::Mutex<Tracker>,
@@ -101,7 +101,8 @@ struct StatusResponse {
     status: Status,
     problems: Vec<Problem>,
     router: serde_json::Value,
-    users: Vec<UserStatus>,
+    #[serde(flatten)]
+    users: UserList,
 }
 
 /// Returns the cluster status, with this router's own measurements added.

@@ -27,22 +27,36 @@ pub struct UserStatus {
     pub load: UserLoad,
 }
 
-/// Lists the users that `viewer` may see, the most expensive first.
-pub(super) async fn list(api: &Api, viewer: UserId, rights: &Rights) -> Vec<UserStatus> {
+/// The load of the users.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UserList {
+    /// The users that the caller may see, the most expensive first.
+    pub users: Vec<UserStatus>,
+    /// Whether some router or thread did not respond, so that users or load may be missing.
+    #[serde(rename = "users_partial")]
+    pub is_partial: bool,
+}
+
+/// Whether these rights show the load of other users.
+pub(super) fn sees_others(rights: &Rights) -> bool {
+    matches!(rights.role(), Role::Admin | Role::Monitor)
+}
+
+/// Lists the users that `viewer` may see.
+pub(super) async fn list(api: &Api, viewer: UserId, rights: &Rights) -> UserList {
     if !api.0.router.accounts.has_users() {
-        return Vec::new();
+        return UserList::default();
     }
     let deadline = Instant::now() + TIMEOUT;
     let response = api.0.router.peers.request(Request::Users, deadline).await;
     let mut names = api.0.router.accounts.names();
-    let visible = response
-        .users
-        .into_iter()
-        .filter(|(id, _)| matches!(rights.role(), Role::Admin | Role::Monitor) || *id == viewer.0);
+    let visible =
+        response.users.into_iter().filter(|(id, _)| sees_others(rights) || *id == viewer.0);
     let mut users = Vec::from_iter(
         visible.filter_map(|(id, load)| Some(UserStatus { name: names.remove(&id)?, load })),
     );
     let cost = |user: &UserStatus| user.load.execution_seconds_per_second;
     users.sort_by(|one, other| cost(other).total_cmp(&cost(one)));
-    users
+    UserList { users, is_partial: response.is_partial }
 }

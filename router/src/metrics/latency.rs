@@ -129,6 +129,11 @@ impl Distribution {
         (self.count() > 0).then_some(lower / 1e3)
     }
 
+    /// The last bound in milliseconds, if any command took longer.
+    pub(crate) fn exceeded_ms(&self) -> Option<f64> {
+        self.quantile_ms(1.0).filter(|_| self.counts.last() > Some(&0))
+    }
+
     /// The figures for INFO and LATENCY HISTOGRAM, or `None` if there are no commands.
     pub(super) fn summary(&self) -> Option<CommandLatency> {
         let count = Some(self.count()).filter(|count| *count > 0)?;
@@ -222,6 +227,7 @@ mod tests {
         (401..=1_000).for_each(|micros| thread.record(Id::Set, micros));
         let recent = read().since(&earlier);
         let quantiles = [0.45, 0.99].map(|quantile| recent.quantile_ms(quantile));
+        assert_eq!([earlier.exceeded_ms(), recent.exceeded_ms()], [Some(10_000.0), None]);
         assert_eq!(quantiles, [Some(0.45), Some(0.99)]);
         assert_eq!(read().since(&read()).quantile_ms(0.5), None);
     }

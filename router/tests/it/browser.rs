@@ -221,6 +221,10 @@ fn a_download_is_the_whole_value_and_never_a_page_to_render() {
     }
     for (query, expected) in [
         ("key=missing", 404),
+        ("key=list&source=0.100.other", 404),
+        ("key=list&source=18446744073709551615.100.other", 404),
+        ("key=list&source=0.101.other", 400),
+        ("key=list&source=0.0.other", 400),
         ("key=hash&field=", 404),
         ("key=list&index=2", 404),
         ("key=list", 400),

@@ -70,7 +70,11 @@ fn the_overview_omits_the_ring_and_the_samples_that_the_page_has() {
         assert_eq!(client.call("GET a"), "nil");
         overview["history"].as_array().expect("a history").iter().any(has_load)
     });
-    assert_eq!(first["login"], json!({ "required": false, "role": "admin", "databases": null }));
+    let login = json!({
+        "required": false, "role": "admin", "databases": null, "user": "default",
+        "sees_other_users": true,
+    });
+    assert_eq!(first["login"], login);
     assert_eq!((&first["kubernetes"], &first["events"]), (&Value::Null, &json!([])));
     assert_eq!(first["ring"]["shards"], json!(["kv-0", "kv-1"]));
 

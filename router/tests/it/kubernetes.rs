@@ -160,8 +160,8 @@ fn status_comes_from_the_shards_and_changes_require_kubectl() {
     kubernetes.status_in(ClusterState::Converged, "?count=false");
     assert!(kubernetes.admins.iter().all(|admin| admin.script().counts.is_empty()));
     let status = kubernetes.status_in(ClusterState::Converged, "");
-    let sum = |of: fn(&rebalance::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
-    assert_eq!((sum(|it| it.keys), sum(|it| it.bytes)), (KEYS, 10 * KEYS));
+    let count = rebalance::KeyCount { keys: KEYS, bytes: 10 * KEYS };
+    assert_eq!(status.total(), rebalance::Total::Complete(count));
     let shards: Vec<_> = status.shards.iter().map(|one| (&*one.name, one.ready)).collect();
     assert_eq!(shards, [("kv-0", true), ("kv-1", true)]);
     assert_eq!(status.shards[1].address, Some(world.shards[1].address.to_string()));
@@ -189,7 +189,7 @@ fn a_plan_counts_or_samples_the_moves_and_names_the_command() {
     for (query, is_sampled) in [("", false), ("&estimate=true", true)] {
         let plan = world.get(&format!("/plan?shards=1{query}")).json();
         let plan: Preview = serde_json::from_value(plan).expect("a preview");
-        assert_eq!((plan.from, plan.to, plan.keys), (2, 1, leaver.keys));
+        assert_eq!((plan.from, plan.to, plan.keys), (2, 1, leaver.count.expect("a count").keys));
         assert_eq!((plan.leaving, plan.refused), (vec![leaver.name.clone()], vec![]));
         assert_eq!(
             plan.command.as_deref(),
@@ -250,7 +250,8 @@ fn a_hung_shard_and_a_lost_volume_are_noticed_without_the_operator() {
     kubernetes.admins[1].script().hangs = true;
     kubernetes.publish_cluster();
     let status = kubernetes.status_in(ClusterState::Blocked, "");
-    let shards: Vec<_> = status.shards.iter().map(|it| (it.ready, it.keys > 0)).collect();
+    let shards: Vec<_> =
+        status.shards.iter().map(|it| (it.ready, it.count.is_some_and(|it| it.keys > 0))).collect();
     assert_eq!(shards, [(true, true), (false, false)]);
     assert!(status.reasons[0].starts_with("kv-1 is unreachable"), "{:?}", status.reasons);
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rebalance::Status;
-use router::UserStatus;
+use router::{UserList, UserStatus};
 
 use crate::output::humanize;
 
@@ -22,12 +22,13 @@ pub(super) fn database_table(status: &Status) -> Option<String> {
     });
     let rows: Vec<_> = rows.collect();
     let header = ["database", "keys", "bytes", "commands/s", "eviction", "evicted", "colocated"];
-    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+    let caveat = "the figures of the databases are incomplete: not every shard has reported\n";
+    table_with(&header, &rows, status.are_databases_partial.then_some(caveat))
 }
 
 /// Renders the users, if the router lists any.
-pub(super) fn user_table(users: &[UserStatus]) -> Option<String> {
-    let rows = Vec::from_iter(users.iter().map(|UserStatus { name, load }| {
+pub(super) fn user_table(list: &UserList) -> Option<String> {
+    let rows = Vec::from_iter(list.users.iter().map(|UserStatus { name, load }| {
         vec![
             name.clone(),
             humanize::count(load.connections),
@@ -36,7 +37,15 @@ pub(super) fn user_table(users: &[UserStatus]) -> Option<String> {
         ]
     }));
     let header = ["user", "connections", "commands/s", "execution ms/s"];
-    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+    let caveat = "the load of the users is incomplete: a router or a thread did not respond\n";
+    table_with(&header, &rows, list.is_partial.then_some(caveat))
+}
+
+/// Renders a table unless it is empty, and then what it lacks.
+fn table_with(header: &[&str], rows: &[Vec<String>], caveat: Option<&str>) -> Option<String> {
+    let mut text = if rows.is_empty() { String::new() } else { humanize::table(header, rows) };
+    text.extend(caveat);
+    Some(text).filter(|text| !text.is_empty())
 }
 
 /// Renders the usage of the hosts, if any reports it. Memory that they share appears once.
@@ -73,7 +82,8 @@ pub(super) fn compression_progress(status: &Status) -> Option<String> {
     (left_bytes > 0).then(|| format!("compressing older tables: {percent} %, {left} left\n"))
 }
 
-fn cell(figure: Option<u64>, format: fn(u64) -> String) -> String {
+/// Renders a figure, or a dash if it is unknown.
+pub(super) fn cell<T>(figure: Option<T>, format: fn(T) -> String) -> String {
     figure.map_or_else(|| "-".to_owned(), format)
 }
 
@@ -108,6 +118,16 @@ database   keys    bytes  commands/s     eviction  evicted  colocated
 1         1,200  2.0 MiB          30  allkeys-lru        4         no
 ";
         assert_eq!(database_table(&status).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_table_that_lacks_figures_says_so_even_if_it_is_empty() {
+        let status = Status { are_databases_partial: true, ..Status::default() };
+        let users = UserList { is_partial: true, ..UserList::default() };
+        for text in [database_table(&status), user_table(&users)] {
+            assert!(text.unwrap().contains("incomplete"));
+        }
+        assert_eq!(user_table(&UserList::default()), None);
     }
 
     #[test]

@@ -210,10 +210,14 @@ pub struct Stored {
     /// collection may count only in the total.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub database_bytes: BTreeMap<u8, u64>,
+    /// Whether the first count of this process is still running, so that the figures are too low.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncounted: bool,
 }
 
 impl AddAssign<&Self> for Stored {
     fn add_assign(&mut self, other: &Self) {
+        self.is_uncounted = self.is_uncounted || other.is_uncounted;
         self.bytes = self.bytes.saturating_add(other.bytes);
         for (database, (keys, expiring)) in &other.databases {
             let sum = self.databases.entry(*database).or_default();

@@ -207,6 +207,7 @@ impl ReplicaGroup {
                 && self.has_desired_voters()
                 && in_sync == replication_factor
                 && in_sync == hosts.len(),
+            joining: hosts.keys().filter(|host| self.is_joining(host)).cloned().collect(),
             hosts,
             lag_ms: BTreeMap::new(),
             errors: errors.collect(),
@@ -239,6 +240,9 @@ impl ReplicaGroup {
                     format!("is unhealthy: {error}")
                 }
                 _ if self.overfull_hosts.contains(host) => return None,
+                _ if self.is_joining(host) => {
+                    "is being added; if that lasts, check its log".to_owned()
+                }
                 (_, SyncState::Unreachable) => "is unreachable; check its log".to_owned(),
                 (_, SyncState::Diverged) => "has diverged from the leader; check the memory and \
                     disks of both, and move the `store` directory of the faulty one aside"
@@ -340,6 +344,16 @@ impl ReplicaGroup {
     fn do_all_report(&self) -> bool {
         // A new planner knows only the replicas whose hosts have reported.
         self.hosts().chain(&self.desired_hosts).all(|host| self.state(host).is_some())
+    }
+
+    /// Whether a desired replica is silent, and new: all voters are on other hosts.
+    fn is_joining(&self, host: &String) -> bool {
+        let is_elsewhere =
+            |id| self.reachable().any(|(other, state)| other != host && state.replica_id == id);
+        let voters = self.leader_state().map(|(_, state)| &state.voters);
+        self.desired_hosts.contains(host)
+            && self.sync_state(host) == SyncState::Unreachable
+            && voters.is_some_and(|voters| voters.iter().copied().all(is_elsewhere))
     }
 
     fn sync_state(&self, host: &str) -> SyncState {

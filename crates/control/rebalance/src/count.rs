@@ -17,7 +17,7 @@ use crate::observe::Observation;
 use crate::profiles;
 use crate::space::Space;
 use crate::status::{
-    ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status, is_large,
+    ChangeError, KeyCount, MemberChange, OversizedSlot, Preview, PreviewMove, Status, is_large,
 };
 use crate::view::assignment_of;
 
@@ -129,7 +129,7 @@ impl Counter {
         let by_shard = self.by_shard.borrow();
         for shard in &mut status.shards {
             if let Some(count) = by_shard.get(&shard.name) {
-                (shard.keys, shard.bytes) = (count.keys, count.bytes);
+                shard.count = Some(KeyCount { keys: count.keys, bytes: count.bytes });
             }
         }
     }
@@ -220,6 +220,13 @@ impl Counter {
             let skew = balance::skew_warning(balance::ring_shares(&assignment).into_iter());
             preview.warnings.extend(skew.filter(|_| next.has_chosen_tokens()));
             preview.volumes = space.compare(observed, measured.sizes(&assignment));
+            // The forecast leaves out garbage and logs, which stay if nothing moves.
+            if assignment == *measured.ownership() {
+                let kept = preview.volumes.iter_mut();
+                for volume in kept.filter(|it| it.replicas_before == it.replicas_after) {
+                    volume.used_bytes_after = volume.used_bytes_before;
+                }
+            }
             let names: Vec<&String> = change.from.iter().chain(&change.joining).collect();
             preview.shards = measured.compare(&assignment, &names);
             preview.oversized_slots = measured.oversized_slots(&next);
@@ -249,8 +256,12 @@ impl Counter {
                 });
                 preview.moves = moves.collect();
             }
-            Err(message) => preview.refused.push(message),
+            Err(message) => {
+                preview.refused.push(message);
+                preview.is_partial = true;
+            }
         }
+        preview.is_partial |= !observed.unreachable.is_empty();
         preview.estimated = estimate;
         Ok(Preview { joining: change.joining, leaving: change.leaving, ..preview })
     }

@@ -49,10 +49,10 @@ pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
     BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, DatabaseStatus, EvictionPolicy,
-    Excess, HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot,
-    PairProgress, Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume, Rebalance,
-    ReplicationStatus, ShardRole, ShardStatus, ShardVersions, Status, SurvivingReplica,
-    UpgradeStage, VersionStatus, VolumeStatus,
+    Excess, HandoffProgress, HandoffState, KeyCount, ListedKey, LostVolume, MemberChange,
+    OversizedSlot, PairProgress, Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume,
+    Rebalance, ReplicationStatus, ShardRole, ShardStatus, ShardVersions, Status, SurvivingReplica,
+    Total, UpgradeStage, VersionStatus, VolumeStatus,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use upgrade::{PinInstructions, RollbackWindow, Upgrade, UpgradeInput, WindowRecord};

@@ -7,7 +7,7 @@ use shard_api::Count;
 
 use crate::desired::DesiredState;
 use crate::observe::Observation;
-use crate::status::{ShardRole, ShardStatus};
+use crate::status::{KeyCount, ShardRole, ShardStatus};
 
 /// The inputs for the shards' status.
 pub(crate) struct StatusInput<'a> {
@@ -29,7 +29,10 @@ impl StatusInput<'_> {
 
     fn shard(&self, name: &str) -> ShardStatus {
         let state = self.observation.observed.states.get(name);
-        let count = self.counts.get(name).copied().unwrap_or_default();
+        let count = self.counts.get(name).map(|it| KeyCount { keys: it.keys, bytes: it.bytes });
+        let role = self.role(name);
+        let owns_nothing =
+            self.document.is_some() && matches!(role, ShardRole::Joining | ShardRole::Retired);
         let error = state
             .and_then(|state| state.admission_error.clone().or_else(|| state.read_error.clone()));
         ShardStatus {
@@ -37,10 +40,9 @@ impl StatusInput<'_> {
             incarnation: state.map(|state| state.shard.incarnation.to_string()),
             address: self.observation.addresses.get(name).map(|addresses| addresses.resp.clone()),
             ready: state.is_some_and(|state| state.admitted),
-            role: self.role(name),
-            keys: count.keys,
-            bytes: count.bytes,
-            commands_per_second: 0,
+            role,
+            count: count.or_else(|| owns_nothing.then(KeyCount::default)),
+            commands_per_second: None,
             ring_share: state.map_or(0.0, |state| state.owned.ranges().share()),
             error: error.or_else(|| self.observation.observed.unreachable.get(name).cloned()),
             usage: state.and_then(|state| state.usage),

@@ -3,7 +3,7 @@
 mod balance;
 mod database;
 mod preview;
-mod size;
+mod shard;
 mod version;
 
 use std::collections::BTreeMap;
@@ -12,12 +12,13 @@ use std::time::Duration;
 use handoff::{HandoffId, Shard};
 use ring::{DatabaseSet, RangeSet};
 use serde::{Deserialize, Serialize};
-use shard_api::{EvictionUsage, HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
+use shard_api::{HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
 
 pub use balance::{BalanceStatus, Excess, OversizedSlot};
 pub use database::{ColocatedDatabase, DatabaseStatus, EvictionPolicy};
 pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume};
-pub(crate) use size::is_large;
+pub(crate) use shard::is_large;
+pub use shard::{KeyCount, ShardStatus, Total};
 pub use version::{ShardVersions, UpgradeStage, VersionStatus};
 
 /// The response to `GET /status`.
@@ -78,6 +79,9 @@ pub struct Status {
     /// The databases that are in use or configured, in ascending order. Filled in by the router.
     #[serde(default)]
     pub databases: Vec<DatabaseStatus>,
+    /// Whether those figures lack some shards, which have not reported to the router.
+    #[serde(rename = "databases_partial", default)]
+    pub are_databases_partial: bool,
     /// The state of balancing by size and load.
     #[serde(default)]
     pub balance: BalanceStatus,
@@ -186,53 +190,6 @@ pub enum ClusterState {
     Superseded,
 }
 
-/// The status of one shard.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct ShardStatus {
-    /// The shard's name.
-    pub name: String,
-    /// The incarnation of its volume, if known.
-    pub incarnation: Option<String>,
-    /// Its RESP address as `host:port`, if known.
-    pub address: Option<String>,
-    /// Whether it is reachable and serving its ranges.
-    pub ready: bool,
-    /// Its role in the ring.
-    pub role: ShardRole,
-    /// The number of keys it owned at the last count.
-    pub keys: u64,
-    /// The size of those keys and their values, in bytes.
-    pub bytes: u64,
-    /// Its recent rate of client commands. Filled in by the router.
-    #[serde(default)]
-    pub commands_per_second: u64,
-    /// The fraction of the ring that it currently owns, in `0.0..=1.0`.
-    #[serde(rename = "arc_share")]
-    pub ring_share: f64,
-    /// The disk and memory usage of its leader's host, if known.
-    #[serde(default)]
-    pub usage: Option<Usage>,
-    /// The state of its eviction, if any database has a policy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub eviction: Option<EvictionUsage>,
-    /// Its current error, if any.
-    pub error: Option<String>,
-    /// The status of its replicas, if it is replicated.
-    #[serde(rename = "copies", default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<ReplicationStatus>,
-    /// Whether a backup or export is reading from it. Only the coordinator's process knows this.
-    #[serde(skip)]
-    pub has_open_snapshot: bool,
-}
-
-impl ShardStatus {
-    /// Whether it is serving, with all desired replicas in sync.
-    #[must_use]
-    pub fn is_healthy(&self) -> bool {
-        self.ready && self.replication.as_ref().is_none_or(|group| group.in_sync >= group.desired)
-    }
-}
-
 /// The status of a shard's replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationStatus {
@@ -252,6 +209,9 @@ pub struct ReplicationStatus {
     pub slow_disks: Vec<String>,
     /// The state of each existing replica, by host.
     pub hosts: BTreeMap<String, SyncState>,
+    /// The hosts whose new replicas have not responded yet. They do not vote.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joining: Vec<String>,
     /// How far each follower is behind the leader in milliseconds, by host. Filled in by the
     /// router.
     #[serde(default)]

@@ -35,6 +35,7 @@ fn sample(at_ms: u64) -> Sample {
         has_faults: false,
         p50_ms: None,
         p99_ms: None,
+        exceeded_ms: None,
     }
 }
 
@@ -60,6 +61,28 @@ fn scaling_lasts_until_every_range_has_its_new_owner() {
         "scaled: Scaled to 3 shards",
     ];
     assert_eq!(texts(&history)[1..], expected);
+}
+
+#[test]
+fn a_balance_is_listed_but_another_change_of_the_ring_is_not() {
+    let mut before = membership();
+    before.document.placement = ring::Placement::Balanced;
+    let mut after = before.clone();
+    let mut history = History::default();
+    history.observe_table(&table(&before, &before), 1);
+    after.document.epoch += 1;
+    history.observe_table(&table(&after, &after), 2);
+    assert!(history.events().is_empty());
+    let mut assignment = table(&before, &before).assignment();
+    for (slot, owner) in [(5, "kv-0"), (6, "kv-1")] {
+        assignment.insert(ring::Point::of_slot(slot).slot(), owner.to_owned());
+    }
+    after.document = after.document.with_assignment(&assignment).unwrap();
+    after.document.epoch += 1;
+    history.observe_table(&table(&after, &before), 3);
+    assert_eq!(texts(&history), ["balancing: Balancing the shards"]);
+    history.observe_table(&table(&after, &after), 4);
+    assert_eq!(texts(&history)[1..], ["balanced: Balanced the shards"]);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn a_disk_is_reported_before_and_when_it_is_full() {
             let mut case = Case::new(is_replicated);
             let shard = &mut case.status().shards[1];
             shard.ring_share = 0.3;
-            shard.bytes = data * GIB;
+            shard.count = Some(rebalance::KeyCount { keys: 1, bytes: data * GIB });
             shard.usage = Some(Usage {
                 disk_bytes: size * GIB,
                 disk_free_bytes: free * GIB,
@@ -141,10 +141,10 @@ fn an_imbalance_is_a_problem_once_it_matters_and_names_its_shard() {
             Usage { disk_bytes: 2 * free_bytes, disk_free_bytes: free_bytes, ..Usage::default() };
         for (shard, rate) in case.status().shards.iter_mut().zip(commands_per_second) {
             shard.ring_share = 0.3;
-            shard.commands_per_second = rate;
+            shard.commands_per_second = Some(rate);
             shard.usage = Some(usage);
         }
-        case.status().shards[1].bytes = bytes;
+        case.status().shards[1].count = Some(rebalance::KeyCount { keys: 1, bytes });
         assert_eq!(case.summaries(), NONE);
         case.status().balance.is_advised = true;
         let expected =

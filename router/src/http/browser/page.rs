@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use resp::redis::DataType;
+use resp::redis::{DataType, script_sha};
 use resp::{Command, Value};
 use serde_json::{Value as Json, json};
 
@@ -60,6 +60,40 @@ pub(super) struct PageRequest<'a> {
     /// What the elements must contain. It applies to a hash's fields, and to both the fields and
     /// the values of a stream's entries.
     text: Option<&'a str>,
+}
+
+/// Where to find the whole of a truncated element: its page, and its digest. An index would name
+/// another element once the collection has changed, and the members of a set have none.
+pub(super) struct Source {
+    cursor: Cursor,
+    count: usize,
+    digest: String,
+}
+
+impl Source {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let (cursor, rest) = str::from_utf8(text).ok()?.split_once('.')?;
+        let (count, digest) = rest.split_once('.')?;
+        Some(Self {
+            cursor: Cursor::parse(cursor.as_bytes())?,
+            count: count.parse().ok().filter(|count| (1..=MAX_ITEMS).contains(count))?,
+            digest: digest.to_owned(),
+        })
+    }
+
+    /// The request that reads the page again.
+    pub(super) const fn request(&self, kind: DataType) -> PageRequest<'static> {
+        let Self { cursor, count, .. } = *self;
+        PageRequest { kind, cursor, length: u64::MAX / 4, count, text: None }
+    }
+
+    /// Finds the element anywhere in the reply to that request.
+    pub(super) fn find<'r>(&self, reply: &'r Value) -> Option<&'r Bytes> {
+        match reply.as_slice() {
+            Some(parts) => parts.iter().find_map(|part| self.find(part)),
+            None => reply.as_bytes().filter(|bytes| script_sha(bytes) == self.digest),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -167,6 +201,26 @@ impl<'a> PageRequest<'a> {
         }
     }
 
+    /// Represents one string of a collection, with its [`Source`] if it is truncated.
+    fn element(self, reply: &Value, limit: usize) -> Result<Json, BrowseError> {
+        let bytes = string(reply)?;
+        let mut data = data::value(bytes, limit);
+        if bytes.len() > limit {
+            data["source"] = format!("{}.{}.{}", self.cursor, self.count, script_sha(bytes)).into();
+        }
+        Ok(data)
+    }
+
+    /// Represents a member of a set, or a field with its value.
+    fn member(self, strings: &[Value], limit: usize) -> Result<Json, BrowseError> {
+        let show = |reply| self.element(reply, limit);
+        match strings {
+            [value] => Ok(json!({ "value": show(value)? })),
+            [field, value] => Ok(json!({ "field": show(field)?, "value": show(value)? })),
+            _ => Err(BrowseError::UnexpectedReply),
+        }
+    }
+
     /// Shows the start of `rest`, which is the text from the cursor on.
     fn text_page(self, rest: &[u8]) -> Page {
         let part = data::truncate(rest, MAX_ELEMENT_BYTES);
@@ -194,7 +248,7 @@ impl<'a> PageRequest<'a> {
         for (position, element) in positions.into_iter().zip(shown) {
             let index = self.start() + position as u64;
             let [value, rest @ ..] = element else { continue };
-            let mut item = json!({ "index": index, "value": data::value(string(value)?, limit) });
+            let mut item = json!({ "index": index, "value": self.element(value, limit)? });
             if let [score] = rest {
                 item["score"] = String::from_utf8_lossy(string(score)?).into();
             }
@@ -220,13 +274,13 @@ impl<'a> PageRequest<'a> {
             let item = match (self.kind, element) {
                 (DataType::SortedSet, [value, score]) => {
                     let score = String::from_utf8_lossy(string(score)?);
-                    json!({ "value": data::value(string(value)?, limit), "score": score })
+                    json!({ "value": self.element(value, limit)?, "score": score })
                 }
                 (_, [field, _]) => {
                     page.fields.push(string(field)?.clone());
-                    member(element, limit)?
+                    self.member(element, limit)?
                 }
-                _ => member(element, limit)?,
+                _ => self.member(element, limit)?,
             };
             page.items.push(item);
         }
@@ -242,7 +296,7 @@ impl<'a> PageRequest<'a> {
         let limit = element_limit(&shown);
         let mut items = Vec::new();
         for ((id, all), shown) in entries.iter().zip(shown) {
-            let fields = shown.chunks(2).map(|pair| member(pair, limit));
+            let fields = shown.chunks(2).map(|pair| self.member(pair, limit));
             let fields = fields.collect::<Result<Vec<_>, _>>()?;
             let id = String::from_utf8_lossy(id);
             items.push(json!({ "id": id, "fields": fields, "field_count": all.len() / 2 }));
@@ -266,16 +320,6 @@ pub(super) fn document(reply: &Value) -> Result<Bytes, BrowseError> {
     let limits = rdb::Limits { string_bytes: resp::MAX_BULK_BYTES, ..rdb::Limits::default() };
     match rdb::payload::decode_start(string(reply)?, &limits) {
         Ok((rdb::Value::Json(text), _)) => Ok(text),
-        _ => Err(BrowseError::UnexpectedReply),
-    }
-}
-
-/// Represents a member of a set, or a field with its value.
-fn member(strings: &[Value], limit: usize) -> Result<Json, BrowseError> {
-    let show = |reply: &Value| string(reply).map(|bytes| data::value(bytes, limit));
-    match strings {
-        [value] => Ok(json!({ "value": show(value)? })),
-        [field, value] => Ok(json!({ "field": show(field)?, "value": show(value)? })),
         _ => Err(BrowseError::UnexpectedReply),
     }
 }

@@ -4,8 +4,10 @@
 //! exception is a *crowded* slot, whose hash tag has enough keys to fill the sample. Keys are in
 //! random order within a slot too, so the scan estimates such a slot from its start and skips
 //! the rest. A sample also misses the few keys that are far larger than the others, so those come
-//! from the shards' lists of large keys.
+//! from the shards' lists of large keys. Likewise, the shards name their *heavy* slots, which get a
+//! page each.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -19,12 +21,14 @@ pub(super) const PAGE_KEYS: usize = 256;
 const MAX_PAGES: usize = 16;
 /// A sample also ends once its names take this many bytes.
 const MAX_NAMES_BYTES: usize = 1 << 20;
-/// The maximum number of keys whose size is read.
-const MAX_MEASURED_KEYS: usize = 1_024;
+/// The maximum number of heavy slots that get a page of their own.
+pub(super) const MAX_HEAVY_SLOTS: usize = 16;
 /// The maximum number of prefixes in an estimate.
 const MAX_PREFIXES: usize = 50;
 /// A prefix with fewer sampled keys is not extrapolated, since it may well have no others.
 const MIN_PREFIX_KEYS: usize = 4;
+/// Such a prefix is listed nevertheless if it has at least this share of the bytes.
+const MIN_RARE_SHARE: f64 = 0.05;
 /// A slot is crowded if a page ends in it after this many of its keys.
 const CROWDED_KEYS: usize = PAGE_KEYS / 2;
 /// Chance does not explain an estimate below this fraction of the shards' own count.
@@ -39,6 +43,8 @@ pub(super) struct Sample {
     keys: Vec<(Bytes, u32)>,
     /// For each crowded slot, how many keys a sampled one stands for.
     crowded: BTreeMap<u32, f64>,
+    /// The same for each heavy slot, which stands for no other slot.
+    heavy: BTreeMap<u32, f64>,
 }
 
 /// The keys with one prefix.
@@ -59,13 +65,37 @@ pub(super) struct Estimate {
 impl Sample {
     pub(super) fn new(hash: KeyHash, scope: RingRange) -> Self {
         let next = Some(scope.start());
-        Self { hash, scope, next, n_pages: 0, keys: Vec::new(), crowded: BTreeMap::new() }
+        let [crowded, heavy] = <[BTreeMap<_, _>; 2]>::default();
+        Self { hash, scope, next, n_pages: 0, keys: Vec::new(), crowded, heavy }
     }
 
     /// Where the next page starts, unless the sample is finished.
     pub(super) fn next_page(&self) -> Option<Point> {
-        let n_bytes: usize = self.keys.iter().map(|(name, _)| name.len()).sum();
-        self.next.filter(|_| self.n_pages < MAX_PAGES && n_bytes < MAX_NAMES_BYTES)
+        self.next.filter(|_| self.n_pages < MAX_PAGES && self.has_room())
+    }
+
+    /// Whether the names of another page may be added.
+    pub(super) fn has_room(&self) -> bool {
+        self.keys.iter().map(|(name, _)| name.len()).sum::<usize>() < MAX_NAMES_BYTES
+    }
+
+    /// Whether there may be heavy slots of which the scan has seen nothing.
+    pub(super) fn may_miss_slots(&self) -> bool {
+        self.scope == RingRange::FULL && self.next.is_some()
+    }
+
+    /// Replaces what is known of a heavy slot with the page that starts at it. The scan must have
+    /// ended.
+    pub(super) fn add_heavy(&mut self, slot: RingRange, page: Found) {
+        let share = progress(slot, page.next.filter(|next| slot.contains(*next)));
+        if share > 0.0 {
+            let number = slot.start().slot_number();
+            self.keys.retain(|(_, it)| *it != number);
+            let own = page.names.into_iter().filter(|name| slot.contains(self.hash.point(name)));
+            self.keys.extend(own.map(|name| (name, number)));
+            self.crowded.remove(&number);
+            self.heavy.insert(number, share.recip());
+        }
     }
 
     pub(super) fn add(&mut self, page: Found) {
@@ -101,7 +131,7 @@ impl Sample {
 
     /// Whether the scan has seen every key.
     pub(super) fn is_complete(&self) -> bool {
-        self.next.is_none() && self.crowded.is_empty()
+        self.next.is_none() && self.crowded.is_empty() && self.heavy.is_empty()
     }
 
     /// Groups the names up to the first `delimiter` after their common `prefix_bytes`.
@@ -112,8 +142,9 @@ impl Sample {
         let mut groups: BTreeMap<Bytes, Group> = BTreeMap::new();
         let mut other = Group::default();
         for (name, slot) in &self.keys {
-            let in_slot = self.crowded.get(slot).copied();
-            let mut weight = in_slot.map_or(scale, |it| it * crowded_scale);
+            let (heavy, crowded) = (self.heavy.get(slot).copied(), self.crowded.get(slot).copied());
+            let in_slot = heavy.or(crowded);
+            let mut weight = heavy.or(crowded.map(|it| it * crowded_scale)).unwrap_or(scale);
             let Some(prefix) = prefix_of(name, prefix_bytes, delimiter) else {
                 other.sampled.push((name.clone(), weight));
                 continue;
@@ -126,19 +157,7 @@ impl Sample {
             }
             groups.entry(prefix).or_default().sampled.push((name.clone(), weight));
         }
-        let mut groups: Vec<_> = groups.into_iter().collect();
-        groups.sort_by_cached_key(|(_, group)| std::cmp::Reverse(group.n_keys()));
-        let mut prefixes = Vec::new();
-        for (prefix, group) in groups {
-            let is_exact = group.n_keys() == group.sampled.len() as u64;
-            if prefixes.len() < MAX_PREFIXES && (is_exact || group.sampled.len() >= MIN_PREFIX_KEYS)
-            {
-                prefixes.push((prefix, group));
-            } else {
-                other.sampled.extend(group.sampled);
-            }
-        }
-        Estimate { prefixes, other }
+        Estimate { prefixes: groups.into_iter().collect(), other }
     }
 
     /// How many crowded slots the ring has for each that was found. A single one is no evidence
@@ -149,8 +168,9 @@ impl Sample {
             return 1.0;
         }
         let weights = self.keys.iter().filter_map(|(_, slot)| self.crowded.get(slot));
-        let n_spread = (self.keys.len() - weights.clone().count()) as f64 * scale;
-        let limit = (n_stored as f64 - n_spread) / weights.sum::<f64>();
+        let others = self.keys.iter().filter(|(_, slot)| !self.crowded.contains_key(slot));
+        let n_others: f64 = others.map(|(_, slot)| self.heavy.get(slot).unwrap_or(&scale)).sum();
+        let limit = (n_stored as f64 - n_others) / weights.sum::<f64>();
         (scale - (scale - 1.0) / n_slots as f64).min(limit).max(1.0)
     }
 }
@@ -184,17 +204,31 @@ impl Estimate {
         self.prefixes.iter().map(|(_, group)| group).chain([&self.other])
     }
 
-    /// The names whose sizes to read. The groups take turns, in case time runs out.
+    /// The sampled names. The groups take turns, in case there is no time to measure them all.
     pub(super) fn names_to_measure(&self) -> Vec<Bytes> {
-        let quota = MAX_MEASURED_KEYS / self.groups().count();
-        let mut names = Vec::new();
-        for turn in 0..quota {
-            for Group { sampled: keys, .. } in self.groups() {
-                let index = turn * keys.len().max(quota) / quota;
-                names.extend(keys.get(index).map(|(name, _)| name.clone()));
+        let mut names = Vec::from_iter(self.groups().flat_map(|it| it.sampled.iter().enumerate()));
+        names.sort_by_key(|(turn, _)| *turn);
+        names.into_iter().map(|(_, (name, _))| name.clone()).collect()
+    }
+
+    /// Keeps the prefixes with the most bytes, largest first, and adds the rest to the other keys.
+    pub(super) fn rank(&mut self, sizes: &BTreeMap<Bytes, u64>) {
+        let n_bytes = |group: &Group| group.n_bytes(sizes).unwrap_or(0);
+        let total: f64 = self.groups().map(|group| n_bytes(group) as f64).sum();
+        let mut groups = std::mem::take(&mut self.prefixes);
+        groups.sort_by_cached_key(|(_, group)| Reverse((n_bytes(group), group.n_keys())));
+        for (prefix, group) in groups {
+            let is_significant = group.n_represented() == group.sampled.len() as u64
+                || group.sampled.len() >= MIN_PREFIX_KEYS
+                || !group.large.is_empty()
+                || n_bytes(&group) as f64 > MIN_RARE_SHARE * total;
+            if self.prefixes.len() < MAX_PREFIXES && is_significant {
+                self.prefixes.push((prefix, group));
+            } else {
+                self.other.sampled.extend(group.sampled);
+                self.other.large.extend(group.large);
             }
         }
-        names
     }
 
     /// How many of the database's `n_stored` keys lie in crowded slots that the sample has missed.

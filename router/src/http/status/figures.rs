@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use rebalance::{EvictionPolicy, ListedKey, Status};
+use rebalance::{EvictionPolicy, KeyCount, ListedKey, ShardRole, Status};
 use shard_api::MAX_LISTED_KEYS;
 
 use crate::console::statistics::{ShardStatistics, Statistics, eviction};
@@ -11,15 +11,23 @@ use crate::console::statistics::{ShardStatistics, Statistics, eviction};
 /// except for the shards that have just counted them, which all small and reachable ones have if
 /// `is_counted` is set.
 pub(super) fn add(status: &mut Status, statistics: &Statistics, is_counted: bool) {
+    status.are_databases_partial = status.shards.is_empty();
     for shard in &mut status.shards {
-        let Some(ShardStatistics { stored, activity, .. }) = statistics.get(&shard.name) else {
-            continue;
-        };
-        if !is_counted || !shard.ready || shard.is_large() {
-            let keys = stored.databases.values().map(|(keys, _)| *keys);
-            (shard.keys, shard.bytes) = (keys.fold(0, u64::saturating_add), stored.bytes);
+        let reported = statistics.get(&shard.name);
+        match reported.map(|it| &it.stored).filter(|stored| !stored.is_uncounted) {
+            Some(_) if is_counted && shard.ready && !shard.is_large() && shard.count.is_some() => {}
+            Some(stored) => {
+                let keys = stored.databases.values().map(|(keys, _)| *keys);
+                let keys = keys.fold(0, u64::saturating_add);
+                shard.count = Some(KeyCount { keys, bytes: stored.bytes });
+            }
+            None => {
+                status.are_databases_partial |= shard.count.is_none()
+                    || matches!(shard.role, ShardRole::Member | ShardRole::Leaving);
+            }
         }
-        shard.commands_per_second = activity.commands_per_second;
+        let Some(ShardStatistics { is_serving, activity, .. }) = reported else { continue };
+        shard.commands_per_second = is_serving.then_some(activity.commands_per_second);
         // After a failover, the statistics may still be those of the previous leader.
         if let Some(group) = shard.replication.as_mut().filter(|it| it.leader == activity.leader) {
             group.lag_ms.clone_from(&activity.lag_ms);
@@ -63,12 +71,23 @@ mod tests {
         let shard = ShardStatus { name: "a".into(), ready: true, usage, ..ShardStatus::default() };
         let mut status = Status { shards: vec![shard], ..Status::default() };
         add(&mut status, &[("a".to_owned(), view)].into(), true);
-        assert_eq!(status.shards[0].keys, 5);
+        assert_eq!(status.shards[0].count.unwrap().keys, 5);
+    }
+
+    #[test]
+    fn a_shard_that_is_still_counting_has_no_count() {
+        let stored = Stored { is_uncounted: true, ..Stored::default() };
+        let view = ShardStatistics { stored, ..ShardStatistics::default() };
+        let shard = ShardStatus { name: "a".into(), ready: true, ..ShardStatus::default() };
+        let mut status = Status { shards: vec![shard], ..Status::default() };
+        add(&mut status, &[("a".to_owned(), view)].into(), false);
+        assert!(status.shards[0].count.is_none() && status.are_databases_partial);
     }
 
     #[test]
     fn views_supply_the_load_and_any_counts_that_are_missing() {
         let view = |first_size: u64| ShardStatistics {
+            is_serving: true,
             stored: Stored {
                 databases: [(0, (5, 1)), (3, (2, 0))].into(),
                 bytes: 70,
@@ -93,7 +112,7 @@ mod tests {
         let shard = |name: &str, ready| ShardStatus {
             name: name.into(),
             ready,
-            keys: 1,
+            count: (name != "new").then_some(KeyCount { keys: 1, bytes: 0 }),
             replication: Some(ReplicationStatus {
                 leader: Some(name.into()),
                 ..Default::default()
@@ -105,9 +124,12 @@ mod tests {
             let mut status = Status { shards, ..Status::default() };
             add(&mut status, &statistics, is_counted);
             let figures = status.shards.iter().map(|it| {
-                (it.keys, it.commands_per_second, it.replication.as_ref().unwrap().lag_ms.len())
+                let n_lags = it.replication.as_ref().unwrap().lag_ms.len();
+                (it.count.map(|it| it.keys), it.commands_per_second, n_lags)
             });
-            assert_eq!(figures.collect::<Vec<_>>(), [(keys, 9, 1), (7, 9, 0), (1, 0, 0)]);
+            let expected = [(Some(keys), Some(9), 1), (Some(7), Some(9), 0), (None, None, 0)];
+            assert_eq!(figures.collect::<Vec<_>>(), expected);
+            assert!(status.are_databases_partial);
             let largest: Vec<_> =
                 status.large_keys.iter().map(|it| (&*it.shard, it.key.bytes)).collect();
             assert_eq!(largest.len(), MAX_LISTED_KEYS);

@@ -105,6 +105,10 @@ fn an_unreachable_host_is_replaced_and_retried_later() {
     assert_eq!(plan(&mut group, "abc", 3, REPLACE_AFTER), None, "there is no other host");
     assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Add("d".into())));
     group.mark_added("d");
+    report(&mut group, "abc", "abc");
+    assert_eq!(group.reported_status(3).joining, ["d"], "it is silent, but has never voted");
+    report(&mut group, "ac", "acd");
+    assert!(group.reported_status(3).joining.is_empty());
     report(&mut group, "acd", "acd");
     assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Remove("b".into())));
     group.mark_removed("b");

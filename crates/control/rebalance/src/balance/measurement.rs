@@ -229,21 +229,49 @@ impl Measurement {
         assignment: &RangeMap<String>,
         names: &[&String],
     ) -> Vec<PreviewShard> {
-        let figures = [&self.logical, &self.dimensions[LOAD]]
-            .map(|figure| [figure.by_owner(&self.ownership), figure.by_owner(assignment)]);
+        let moves = ring::diff(&self.ownership, assignment);
+        let logical = self.own_sizes(&self.logical, |shard| Some(&shard.bytes), &moves);
+        let stored = self.own_sizes(&self.dimensions[BYTES], |it| it.stored.as_ref(), &moves);
+        let loads = [&self.ownership, assignment].map(|it| self.dimensions[LOAD].by_owner(it));
         let shard = |name: &&String| {
-            let own =
-                |all: &BTreeMap<&String, f64>| all.get(name).map_or(0, |own| own.round() as u64);
-            let [bytes, load] = figures.each_ref().map(|both| both.each_ref().map(own));
+            let size = |all: &Option<BTreeMap<String, [f64; 2]>>, at: usize| {
+                all.as_ref().map(|all| all.get(*name).map_or(0, |own| own[at].round() as u64))
+            };
+            let load = loads.each_ref().map(|all| all.get(name).map_or(0, |it| it.round() as u64));
             PreviewShard {
                 name: (*name).clone(),
-                bytes_before: bytes[0],
-                bytes_after: bytes[1],
+                bytes_before: size(&logical, 0).unwrap_or(0),
+                bytes_after: size(&logical, 1).unwrap_or(0),
+                stored_bytes_before: size(&stored, 0),
+                stored_bytes_after: size(&stored, 1),
                 commands_per_second_before: load[0],
                 commands_per_second_after: load[1],
             }
         };
         names.iter().map(shard).collect()
+    }
+
+    /// The size that each shard reports, and its size after `moves`. A distribution may pool the
+    /// shards, so it tells only which share of its source a move takes.
+    fn own_sizes(
+        &self,
+        distribution: &Distribution,
+        figure: fn(&Profile) -> Option<&Weights>,
+        moves: &[Move],
+    ) -> Option<BTreeMap<String, [f64; 2]>> {
+        let mut sizes = BTreeMap::new();
+        for (name, profile) in &self.profiles {
+            sizes.insert(name.clone(), [figure(profile)?.total; 2]);
+        }
+        let modeled = distribution.by_owner(&self.ownership);
+        for one in moves {
+            let whole = modeled.get(&one.source).map_or(1.0, |bytes| bytes.max(1.0));
+            let [before, after] = sizes.entry(one.source.clone()).or_default();
+            let moved = *before * distribution.weigh_ranges(&one.ranges) / whole;
+            *after -= moved;
+            sizes.entry(one.target.clone()).or_default()[1] += moved;
+        }
+        Some(sizes)
     }
 
     /// The slots that prevent a balance among the members of `document`.

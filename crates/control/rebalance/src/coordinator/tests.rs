@@ -415,8 +415,8 @@ async fn a_large_shard_is_not_scanned_for_the_status_or_a_plan() {
 #[tokio::test]
 async fn keys_are_counted_on_demand() {
     let (_shards, coordinator) = cluster(2).await;
-    assert_eq!(coordinator.status().shards[0].keys, 0);
+    assert_eq!(coordinator.status().shards[0].count, None);
     let status = coordinator.status_counted(Duration::ZERO).await;
-    let keys: u64 = status.shards.iter().map(|shard| shard.keys).sum();
+    let keys: u64 = status.shards.iter().map(|shard| shard.count.unwrap().keys).sum();
     assert!((99_990..=100_000).contains(&keys), "{keys}");
 }

@@ -62,6 +62,9 @@ pub struct Preview {
     /// Whether the keys and bytes are extrapolated from a sample.
     #[serde(default)]
     pub estimated: bool,
+    /// Whether some moves are missing, because their shards could not be asked.
+    #[serde(rename = "partial", default)]
+    pub is_partial: bool,
     /// The present and the joining shards. Empty if they cannot be measured.
     #[serde(default)]
     pub shards: Vec<PreviewShard>,
@@ -106,6 +109,10 @@ pub struct PreviewShard {
     pub bytes_before: u64,
     /// Those bytes after the change.
     pub bytes_after: u64,
+    /// Their compressed size now, which a balance evens out. Release 0.5.0 does not report it.
+    pub stored_bytes_before: Option<u64>,
+    /// That size after the change.
+    pub stored_bytes_after: Option<u64>,
     /// Its rate of commands now. It is 0 if the cluster's load is too low to be considered.
     pub commands_per_second_before: u64,
     /// That rate after the change.
