@@ -20,12 +20,22 @@ export class ApiError extends Error {
   /**
    * @param {number} status
    * @param {string} message
+   * @param {string} [title] Identifies the kind of error.
    */
-  constructor(status, message) {
+  constructor(status, message, title) {
     super(message);
     this.status = status;
+    this.title = title;
   }
 }
+
+const UNREACHABLE = "no router";
+
+/**
+ * Whether the page or the plugin's proxy found no router. The next overview ends such an error.
+ * @type {(error: unknown) => boolean}
+ */
+export const isUnreachable = (error) => error instanceof ApiError && error.title === UNREACHABLE;
 
 /** @type {(user: string, password: string) => void} */
 export function setPassword(user, password) {
@@ -55,9 +65,10 @@ export const hasCredentials = () => authorization !== "";
  */
 async function request(url, timeoutMs, body, cancellation, form = "json") {
   const signal = AbortSignal.timeout(timeoutMs);
-  /** @type {(reason: string) => never} */
-  const fail = (reason) => {
-    throw new ApiError(0, signal.aborted ? `no response in ${timeoutMs / 1000} seconds` : reason);
+  /** @type {(reason: string, title?: string) => never} */
+  const fail = (reason, title) => {
+    if (signal.aborted) throw new ApiError(0, `no response in ${timeoutMs / 1000} seconds`);
+    throw new ApiError(0, reason, title);
   };
   const response = await fetch(url, {
     method: body ? "POST" : "GET",
@@ -71,11 +82,15 @@ async function request(url, timeoutMs, body, cancellation, form = "json") {
     // Under `no-referrer`, some browsers send `Origin: null`, which the router refuses.
     referrerPolicy: "same-origin",
     signal: cancellation ? AbortSignal.any([signal, cancellation]) : signal,
-  }).catch(() => fail("the router cannot be reached"));
+  }).catch(() => fail("the router cannot be reached", UNREACHABLE));
   if (response.ok && form === "blob") return response.blob().catch(() => fail("it was cut off"));
   if (response.ok) return response.json().catch(() => fail("the response is not valid JSON"));
   const problem = await response.json().catch(() => null);
-  throw new ApiError(response.status, problem?.detail ?? `HTTP status ${response.status}`);
+  throw new ApiError(
+    response.status,
+    problem?.detail ?? `HTTP status ${response.status}`,
+    problem?.title,
+  );
 }
 
 /**
@@ -87,10 +102,10 @@ export function overview(ring, since) {
   return request(`overview?${query}`, MAX_POLL_MS);
 }
 
-/** @type {(key: string, database: string, inspect: boolean) => Promise<KeyLocation>} */
-export const locate = (key, database, inspect) =>
+/** @type {(encodedKey: string, database: string, inspect: boolean) => Promise<KeyLocation>} */
+export const locate = (encodedKey, database, inspect) =>
   request(
-    `locate?${new URLSearchParams({ key, database })}${inspect ? "&inspect" : ""}`,
+    `locate?key=${encodedKey}&database=${database || 0}${inspect ? "&inspect" : ""}`,
     MAX_POLL_MS,
   );
 
@@ -108,11 +123,17 @@ export const prefixes = (query, signal) => browse("keys/prefixes", query, signal
 export const value = (query, signal) => browse("keys/value", query, signal);
 
 /**
- * `part` is empty for a string, and otherwise names an element, as in `&index=3`.
- * @type {(query: Address, part: string) => Promise<Blob>}
+ * Fetches a whole string or document, or the truncated element that has this `source`.
+ * @type {(query: Address, source?: string) => Promise<Blob>}
  */
-export const download = (query, part) =>
-  request(`keys/download?${toQuery(query)}${part}`, MAX_DOWNLOAD_MS, undefined, undefined, "blob");
+export const download = (query, source = "") =>
+  request(
+    `keys/download?${toQuery(query)}&source=${source}`,
+    MAX_DOWNLOAD_MS,
+    undefined,
+    undefined,
+    "blob",
+  );
 
 /** @type {(shards: number) => Promise<Preview>} */
 export const plan = (shards) => request(`plan?shards=${shards}&estimate=true`, MAX_CHANGE_MS);
@@ -120,7 +141,7 @@ export const plan = (shards) => request(`plan?shards=${shards}&estimate=true`, M
 /** @type {() => Promise<Preview>} */
 export const planBalance = () => request("plan?balance=true&estimate=true", MAX_CHANGE_MS);
 
-/** @type {() => Promise<unknown>} */
+/** @type {() => Promise<{ request: string }>} */
 export const balance = () => request("balance", MAX_CHANGE_MS, {});
 
 /** @type {(shards: number) => Promise<unknown>} */

@@ -3,6 +3,7 @@
 /** @import { Data } from "./types.js" */
 
 const BYTES_PER_LINE = 16;
+const MAX_FILE_NAME = 48;
 /** JSON is not indented if it would grow by more than this factor, as deep nesting makes it. */
 const MAX_JSON_GROWTH = 10;
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
@@ -18,8 +19,8 @@ const encoder = new TextEncoder();
 /** @type {(byte: number) => string} */
 const hex = (byte) => byte.toString(16).padStart(2, "0");
 
-/** @type {(data: Data) => Uint8Array} */
-const bytesOf = (data) =>
+/** @type {(data: Data) => Uint8Array<ArrayBuffer>} */
+export const bytesOf = (data) =>
   "text" in data
     ? encoder.encode(data.text)
     : Uint8Array.from(atob(data.base64), (char) => char.charCodeAt(0));
@@ -118,9 +119,6 @@ const percentDecode = (encoded) =>
 /** @type {(text: string) => string} */
 export const encode = (text) => percentEncode(encoder.encode(text));
 
-/** @type {(data: Data) => string} */
-export const encodeData = (data) => percentEncode(bytesOf(data));
-
 /** @type {(encoded: string) => string} */
 export const decode = (encoded) => new TextDecoder().decode(percentDecode(encoded));
 
@@ -136,3 +134,19 @@ export const encodeName = (name) =>
     if (digits) return `%${digits}`;
     return encode(Object.keys(SHORT_ESCAPES).find((char) => SHORT_ESCAPES[char] === part) ?? part);
   });
+
+/**
+ * Like `encodeName`. A doubled backslash stays, because that is also how a pattern escapes one.
+ * @type {(pattern: string) => string}
+ */
+export const encodePattern = (pattern) =>
+  normalize(pattern.split("\\\\").map(encodeName).join("%5C%5C"));
+
+/** @type {(encoded: string) => string} Reverses `encodePattern`. */
+export const decodePattern = (encoded) => decodeName(encoded).replaceAll("\\\\", "\\");
+
+/** @type {(encodedKey: string, isJson: boolean) => string} Keeps the letters of every script. */
+export function fileName(encodedKey, isJson) {
+  const name = [...decode(encodedKey).replace(/[^\p{L}\p{M}\p{N}-]/gu, "_")];
+  return `${name.slice(0, MAX_FILE_NAME).join("") || "value"}.${isJson ? "json" : "bin"}`;
+}

@@ -12,7 +12,7 @@
  */
 
 import { byId, h, render } from "./dom.js";
-import { capitalize, clock, compact, count, latency, UNKNOWN } from "./format.js";
+import { atLeast, capitalize, clock, compact, count, latency, UNKNOWN } from "./format.js";
 
 export const MAX_HISTORY_MS = 600_000;
 /** Samples are two seconds apart. A line is interrupted where several are missing. */
@@ -140,7 +140,10 @@ function draw({ id, series, format, width, pointer }) {
   const current = pointed ?? history.at(-1);
   const legend = series.map(({ field, label }) => {
     const value = current?.[field] ?? null;
-    const text = value === null ? UNKNOWN : format(value);
+    const text =
+      value === null
+        ? UNKNOWN
+        : atLeast(format(value), id === "latency" && value === current?.exceeded_ms);
     return h("span", { class: `series ${field}` }, `${label} `, h("strong", {}, text));
   });
   const summary = max ? `Peak of ${format(max)} in the last ${span / 60_000} min` : "No commands";

@@ -3,8 +3,8 @@
 /** @import { Overview } from "./types.js" */
 
 import { toFragment } from "./address.js";
-import { h, scrollable, showPanel, table } from "./dom.js";
-import { bytes, compact, count } from "./format.js";
+import { h, note, scrollable, showPanel, table } from "./dom.js";
+import { atLeast, bytes, compact, count } from "./format.js";
 import { shardLabel } from "./ring.js";
 
 const DATABASES = 16;
@@ -30,18 +30,26 @@ export const databaseOptions = (overview) =>
 export function showDatabases(overview) {
   const databases = overview.status?.databases;
   const readable = readableDatabases(overview);
+  const isPartial = Boolean(overview.status?.databases_partial);
   const rows = (databases ?? [])
     .filter(({ database }) => readable.includes(database))
     .map(({ database, evictions_per_second: rate, colocated, shard, ...row }) => [
       h("a", { href: toFragment({ database: `${database}` }) }, `Database ${database}`),
-      count(row.keys),
-      bytes(row.bytes),
-      count(row.commands_per_second),
-      count(row.expiring_keys),
+      atLeast(count(row.keys), isPartial),
+      atLeast(bytes(row.bytes), isPartial),
+      atLeast(count(row.commands_per_second), isPartial),
+      atLeast(count(row.expiring_keys), isPartial),
       row.eviction_policy,
       count(row.evicted_keys) + (rate ? ` (${compact(rate)}/s)` : ""),
       shard ? shardLabel(shard) : colocated ? "An unreachable shard" : "Not colocated",
     ]);
-  const content = rows.length > 0 && scrollable("Figures by database", table(COLUMNS, rows));
-  showPanel("databases", content, databases ? "There are no keys yet." : "Unknown.");
+  const content =
+    rows.length > 0 &&
+    h(
+      "div",
+      {},
+      scrollable("Figures by database", table(COLUMNS, rows)),
+      isPartial && note("Incomplete: not every shard has reported."),
+    );
+  showPanel("databases", content, databases && !isPartial ? "There are no keys yet." : "Unknown.");
 }

@@ -37,10 +37,19 @@ export const latency = (ms) =>
 export function duration(ms) {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   if (seconds < 120) return plural(seconds, "second");
-  if (seconds < 2 * 3600) return plural(Math.floor(seconds / 60), "minute");
-  if (seconds < 48 * 3600) return plural(Math.floor(seconds / 3600), "hour");
-  return plural(Math.floor(seconds / 86400), "day");
+  const minutes = Math.round(seconds / 60);
+  if (minutes < 120) return plural(minutes, "minute");
+  const hours = Math.round(minutes / 60);
+  return hours < 48 ? twoUnits(minutes, 60, "hour", "minute") : twoUnits(hours, 24, "day", "hour");
 }
+
+/** @type {(value: number, factor: number, large: string, small: string) => string} */
+const twoUnits = (value, factor, large, small) =>
+  plural(Math.floor(value / factor), large) +
+  (value % factor ? ` ${plural(value % factor, small)}` : "");
+
+/** @type {(text: string, isLowerBound: boolean) => string} */
+export const atLeast = (text, isLowerBound) => (isLowerBound ? `≥ ${text}` : text);
 
 /** @type {(unixMs: number) => string} */
 export const clock = (unixMs) => timeOfDay.format(unixMs);
@@ -56,7 +65,7 @@ export const capitalize = (text) =>
   text.replace(/^[a-z](?=[a-z]*([ :,]|$))/, (first) => first.toUpperCase());
 
 /** @type {(text: string) => string} */
-export const sentence = (text) => capitalize(text) + (/[.?!]$/.test(text) ? "" : ".");
+export const sentence = (text) => capitalize(text) + (/(^|[.?!])$/.test(text) ? "" : ".");
 
 /** @type {(values: number[]) => number} */
 export const sum = (values) => values.reduce((total, value) => total + value, 0);

@@ -1,9 +1,10 @@
 // The key lookup and the preview of scaling or balancing.
 
 /** @import { Child } from "./dom.js" */
-/** @import { KeyLocation, Overview, Preview } from "./types.js" */
+/** @import { KeyLocation, Overview, Preview, Status } from "./types.js" */
 
 import * as api from "./api.js";
+import { encodeName, normalize } from "./bytes.js";
 import { databaseOptions } from "./databases.js";
 import {
   byId,
@@ -15,12 +16,14 @@ import {
   note,
   onSubmit,
   render,
+  scrollable,
   show,
   table,
 } from "./dom.js";
-import { bytes, clock, count, duration, percent, plural, sum } from "./format.js";
+import { bytes, clock, count, duration, optional, percent, plural, sum } from "./format.js";
 import { accessHint, prose, withUrl } from "./panels.js";
 import { markKey, moveLabel, shardLabel } from "./ring.js";
+import { counted } from "./shards.js";
 
 const TYPING_PAUSE_MS = 250;
 const MAX_LISTED_MOVES = 8;
@@ -40,12 +43,17 @@ let cluster;
 let preview;
 /** @type {Overview | undefined} The cluster when the preview was made. */
 let previewed;
-/** @type {number | undefined} The number of shards of an accepted change that is incomplete. */
+/** @type {{ isDone: (status: Status) => boolean, text: string } | undefined} An accepted change. */
 let requested;
+/** Whether the latest requests of the forms did not reach the router. */
+const unreached = { location: false, plan: false };
 /** Whether a key is being shown. The field cannot tell, since the empty key is valid. */
 let isLocating = false;
 /** Count the requests, so that a slow response cannot replace a newer one. */
 let [lookups, plans] = [0, 0];
+
+/** @type {(status?: Status | null) => boolean} */
+const isSettled = (status) => status?.state === "converged" && !status.rebalance;
 
 /** @param {unknown} error */
 const failure = (error) =>
@@ -55,7 +63,7 @@ const failure = (error) =>
 function describeContents({ type, bytes: size, ttl_ms }) {
   if (type === "none") return "The key does not exist.";
   const expiry = ttl_ms === null ? "no TTL" : `expires in ${duration(ttl_ms)}`;
-  return `Type ${type}, about ${bytes(size ?? 0)}, ${expiry}`;
+  return `Type ${type}, ${size === null ? "unknown size" : `about ${bytes(size)}`}, ${expiry}`;
 }
 
 /** @param {KeyLocation} location */
@@ -77,9 +85,10 @@ const describeLocation = ({ shard, target, point, position, hash_tag, contents }
 /** @param {boolean} inspect Whether to read the key too, which typing alone does not do. */
 async function locate(inspect = false) {
   const request = ++lookups;
-  const key = field("key").value;
+  const key = normalize(encodeName(field("key").value));
+  unreached.location = false;
   try {
-    if (new URLSearchParams({ key }).toString().length > "key=".length + MAX_ENCODED_KEY_BYTES) {
+    if (key.length > MAX_ENCODED_KEY_BYTES) {
       const limit = plural(MAX_ENCODED_KEY_BYTES, "byte");
       throw new Error(`the console can locate keys of up to ${limit}, after URL encoding`);
     }
@@ -92,6 +101,7 @@ async function locate(inspect = false) {
   } catch (error) {
     if (request !== lookups) return;
     markKey();
+    unreached.location = api.isUnreachable(error);
     render(byId("location"), failure(error));
   }
 }
@@ -124,8 +134,15 @@ function nextStep({ from, to, refused, command: text }) {
  * @type {(plan: Preview) => Child[]}
  */
 function describeShards({ shards, oversized_slots }) {
+  const hasData = shards.some((shard) => shard.bytes_before > 0);
   const hasLoad = shards.some((shard) => shard.commands_per_second_before > 0);
-  const header = ["Shard", "Size now", "Size after", ...(hasLoad ? ["Commands/s"] : [])];
+  const header = [
+    "Shard",
+    "Size now",
+    "Size after",
+    "Compressed",
+    ...(hasLoad ? ["Commands/s"] : []),
+  ];
   /** @param {Preview["shards"][number]} shard */
   const largest = (shard) => Math.max(shard.bytes_before, shard.bytes_after);
   const rows = shards
@@ -136,6 +153,7 @@ function describeShards({ shards, oversized_slots }) {
         shardLabel(shard.name),
         bytes(shard.bytes_before),
         bytes(shard.bytes_after),
+        `${optional(shard.stored_bytes_before, bytes)} → ${optional(shard.stored_bytes_after, bytes)}`,
         `${count(shard.commands_per_second_before)} → ${count(shard.commands_per_second_after)}`,
       ].slice(0, header.length),
     );
@@ -146,7 +164,8 @@ function describeShards({ shards, oversized_slots }) {
     return h("p", {}, icon("warning"), text);
   });
   return [
-    shards.some((shard) => shard.bytes_before > 0) && table(header, rows),
+    hasData && scrollable("Shards before and after", table(header, rows)),
+    hasData && note("A balance evens out the compressed sizes."),
     shards.length > rows.length &&
       note(`And ${plural(shards.length - rows.length, "smaller shard")}.`),
     ...warnings,
@@ -156,6 +175,14 @@ function describeShards({ shards, oversized_slots }) {
 /** @type {(plan: Preview) => Child[]} */
 function describePlan(plan) {
   const { from, to, moves } = plan;
+  const reasons = plan.refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason)));
+  if (plan.partial) {
+    return [h("p", {}, "What would move is unknown: not every shard has responded."), ...reasons];
+  }
+  if (from === to && !isSettled(previewed?.status)) {
+    const text = `The cluster is already changing to ${plural(to, "shard")}, or is blocked.`;
+    return [h("p", {}, `${text} A balance can be previewed afterwards.`), ...reasons];
+  }
   if (from === to && moves.length === 0) {
     return [
       h(
@@ -164,7 +191,7 @@ function describePlan(plan) {
         `The cluster already has ${plural(to, "shard")}, and a balance would move nothing.`,
       ),
       ...describeShards(plan),
-      ...plan.refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason))),
+      ...reasons,
     ];
   }
   const share = percent(sum(moves.map((move) => move.arc_share)));
@@ -203,23 +230,30 @@ function describePlan(plan) {
 function resetPlan(message) {
   preview = undefined;
   requested = undefined;
+  unreached.plan = false;
   render(byId("plan"), message);
   return ++plans;
+}
+
+/** @param {unknown} error */
+function failPlan(error) {
+  resetPlan(failure(error));
+  unreached.plan = api.isUnreachable(error);
 }
 
 async function plan() {
   const request = resetPlan(note("Estimating…"));
   try {
     const shards = field("count").valueAsNumber;
-    const isBalance =
-      cluster?.status?.state === "converged" && shards === cluster.status.servers.length;
+    const before = cluster;
+    const isBalance = isSettled(before?.status) && shards === before?.status?.servers.length;
     const result = await (isBalance ? api.planBalance() : api.plan(shards));
     if (request !== plans) return;
     preview = result;
-    previewed = cluster;
+    previewed = before ?? cluster;
     render(byId("plan"), ...describePlan(result));
   } catch (error) {
-    if (request === plans) resetPlan(failure(error));
+    if (request === plans) failPlan(error);
   }
 }
 
@@ -230,18 +264,25 @@ async function apply({ from, to }) {
   byId("scale").querySelector("button")?.focus({ preventScroll: true });
   try {
     if (from === to) {
-      await api.balance();
+      const { request } = await api.balance();
       resetPlan(h("p", {}, icon("good"), "The cluster has accepted the request for a balance."));
+      requested = {
+        isDone: ({ balance }) => balance.completed_request === request,
+        text: "The balance is done.",
+      };
       return;
     }
     await api.scale(to);
     resetPlan(
       h("p", {}, icon("good"), `The cluster has accepted the change to ${plural(to, "shard")}.`),
     );
-    requested = to;
+    requested = {
+      isDone: ({ servers }) => servers.length === to,
+      text: `The cluster now has ${plural(to, "shard")}.`,
+    };
     scrollTo(0, 0);
   } catch (error) {
-    resetPlan(failure(error));
+    failPlan(error);
   }
 }
 
@@ -253,6 +294,7 @@ const shape = ({ status, login }) =>
   JSON.stringify([
     login.role,
     status?.epoch,
+    isSettled(status),
     status?.servers.map(({ name, role, copies }) => [name, role, copies?.wanted]),
   ]);
 
@@ -261,7 +303,7 @@ function isOutdated(before, now) {
   /** @param {"keys" | "bytes"} figure */
   const hasChanged = (figure) => {
     const totals = [before, now].map(({ status }) =>
-      sum(status?.servers.map((shard) => shard[figure]) ?? []),
+      sum(status?.servers.map((shard) => counted(shard, figure) ?? 0) ?? []),
     );
     const [low, high] = [Math.min(...totals), Math.max(...totals)];
     return high - low >= MIN_DATA_CHANGE[figure] && high > low * MAX_DATA_CHANGE;
@@ -278,15 +320,16 @@ export function updateForms(overview) {
   if (preview && previewed && isOutdated(previewed, overview)) {
     resetPlan(note("The cluster has changed. Preview again."));
   }
-  if (status?.state === "converged" && status.servers.length === requested) {
-    resetPlan(h("p", {}, icon("good"), `The cluster now has ${plural(requested, "shard")}.`));
+  if (status && isSettled(status) && requested?.isDone(status)) {
+    resetPlan(h("p", {}, icon("good"), requested.text));
   }
-  if (status && !field("count").defaultValue) {
+  if (unreached.plan) resetPlan(note("The connection was interrupted. Preview again."));
+  if (status?.servers.length && !field("count").defaultValue) {
     field("count").defaultValue = `${status.servers.length + 1}`;
   }
   render(byId("database"), ...databaseOptions(overview));
   show("scale-card", !overview.login.databases);
-  if (ring && isLocating) locate();
+  if ((ring || unreached.location) && isLocating) locate();
   cluster = overview;
 }
 

@@ -2,12 +2,23 @@
 
 /** @import { Address } from "./address.js" */
 /** @import { Child } from "./dom.js" */
-/** @import { Database, KeyPage, Overview, Prefixes, ValuePage } from "./types.js" */
+/** @import { Data, Database, KeyPage, Overview, Prefixes, ValuePage } from "./types.js" */
 /** @typedef {{ start: string, next: string | null }} Cursors Percent-encoded. */
 
-import { parseFragment, toFragment } from "./address.js";
+import { parseFragment, toFragment, toQuery } from "./address.js";
 import * as api from "./api.js";
-import { decode, decodeName, encode, nameText, normalize } from "./bytes.js";
+import {
+  bytesOf,
+  decode,
+  decodeName,
+  decodePattern,
+  encode,
+  encodePattern,
+  fileName,
+  indentJson,
+  nameText,
+  normalize,
+} from "./bytes.js";
 import { databaseOptions, readableDatabases } from "./databases.js";
 import {
   byId,
@@ -40,6 +51,7 @@ import {
   describeKey,
   describeValue,
   downloadButton,
+  downloads,
   literal,
   seekForm,
 } from "./value.js";
@@ -47,11 +59,15 @@ import {
 /** A search stops after this many requests, or once it has found enough keys to fill a screen. */
 const MAX_SEARCH_REQUESTS = 10;
 const ENOUGH_KEYS = 20;
-/** A search within a key stops after this long, or at the first page with a match. */
+/** A search within a key stops after this long, or once it has this many more matches. */
 const MAX_FIND_MS = 2000;
+const ENOUGH_MATCHES = 200;
+/** It adds to the earlier matches until their JSON has this many characters. */
+const MAX_MATCH_CHARACTERS = 1_000_000;
+/** The sizes by prefix are incomplete if they explain less than this share of the database. */
+const MIN_EXPLAINED_SHARE = 0.8;
 /** How long the browser has to start saving a download. */
 const SAVE_MS = 10_000;
-const MAX_FILE_NAME = 64;
 /** What a search within a key looks at, by type. */
 const SEARCHED = {
   list: "Elements",
@@ -69,6 +85,10 @@ let figures = [];
 let address = {};
 /** @type {string | undefined} The key that was opened last, which is the list's one tab stop. */
 let lastKey;
+/** @type {{ next: string, items: ValuePage["items"] } | undefined} What "Find more" adds to. */
+let matches;
+/** Whether the open key is a JSON document, or a string that holds one. */
+let isJson = false;
 
 const keyPane = new Pane("key-list", search, describeKeys);
 const prefixPane = new Pane("prefixes", api.prefixes, describePrefixes);
@@ -105,11 +125,19 @@ async function search(query, signal) {
 async function read(query, signal) {
   const deadline = performance.now() + MAX_FIND_MS;
   let page = await api.value(query, signal);
-  while (query.containing && page.items.length === 0 && page.cursor !== null) {
+  if (!query.containing) return { ...page, ...cursors(query, page) };
+  const earlier = matches?.next === toQuery(query) ? matches.items : [];
+  const items = [...earlier, ...page.items];
+  const hasRoom = () => JSON.stringify(items).length < MAX_MATCH_CHARACTERS;
+  while (page.cursor !== null && items.length < earlier.length + ENOUGH_MATCHES && hasRoom()) {
     if (performance.now() > deadline) break;
     page = await api.value({ ...query, cursor: encode(page.cursor) }, signal);
+    items.push(...page.items);
   }
-  return { ...page, ...cursors(query, page) };
+  const found = /** @type {ValuePage & Cursors} */ ({ ...page, ...cursors(query, page), items });
+  const next = toQuery({ ...query, cursor: found.next ?? "" });
+  matches = found.next !== null && hasRoom() ? { next, items: found.items } : undefined;
+  return found;
 }
 
 /** @type {(page: KeyPage & Cursors) => Child[]} */
@@ -163,7 +191,14 @@ function describeKeys(page) {
 }
 
 /** @type {(estimate: Prefixes) => Child[]} */
-function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_keys }) {
+function describePrefixes({
+  prefixes,
+  other,
+  sampled_keys,
+  complete,
+  unsampled_keys,
+  stored_bytes,
+}) {
   const groups = prefixes.map(({ prefix, ...size }) => {
     const name = literal(nameText(prefix));
     const href = prefix.id && searchLink({ prefix: prefix.id, pattern: "" });
@@ -176,8 +211,8 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
     complete ? count(keys) : `≈ ${compact(keys)}`,
     h("div", { class: "bar", "--fill": (size ?? 0) / total }, optional(size, bytes)),
   ]);
-  const stored = figures.find(({ database }) => `${database}` === address.database)?.bytes ?? 0;
-  const isShort = !complete && !address.prefix && total < stored / 2;
+  const stored = stored_bytes ?? 0;
+  const isShort = total < stored * MIN_EXPLAINED_SHARE;
   if (complete && rows.length === 0) return [note("There are no keys.")];
   return [
     note(
@@ -186,7 +221,8 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
         : `Estimated from a sample of ${plural(sampled_keys, "key")}.`,
       unsampled_keys > 0 &&
         ` It leaves out about ${plural(unsampled_keys, "key")}, which probably share hash tags.`,
-      isShort && ` The database holds ${bytes(stored)}, so the sample has missed some large keys.`,
+      isShort &&
+        ` The rows add up to ${bytes(total)}, but the database held ${bytes(stored)} at its last count.`,
     ),
     rows.length > 0 && h("div", { class: "scroll" }, table(["Prefix", "Keys", "Size"], rows)),
   ];
@@ -202,6 +238,9 @@ function describeOpenKey(page) {
   const searched = page.type !== "string" && page.type !== "ReJSON-RL" && SEARCHED[page.type];
   render(byId("find-label"), searched && `${searched} that contain`);
   const offset = isText && page.items[0]?.offset;
+  const whole = isText && !offset && page.next === null ? page.items[0]?.value : undefined;
+  isJson = page.type === "ReJSON-RL" || holdsJson(whole);
+  const nMatches = page.items.length;
   return [
     describeKey(page),
     page.type === "stream" && describeGroups(page.groups),
@@ -209,7 +248,8 @@ function describeOpenKey(page) {
       "div",
       { class: "toolbar" },
       !isSearch && seekForm(page),
-      isText && downloadButton(""),
+      isSearch && nMatches > 0 && note(`${count(nMatches)} found`, page.next !== null && " so far"),
+      isText && downloadButton(),
       pager,
     ),
     Boolean(offset) && note(`From byte ${offset}`),
@@ -219,19 +259,25 @@ function describeOpenKey(page) {
   ];
 }
 
+/** @type {(data?: Data) => boolean} */
+const holdsJson = (data) => Boolean(data && "text" in data && indentJson(data.text));
+
 /**
  * A link could not send the credentials, so the page fetches the value and then saves it.
- * @param {string} part
+ * @param {Data} [element] Without one, it saves the whole key.
  */
-async function save(part) {
-  const { database, key = "" } = address;
+async function save(element) {
+  const { database, key = "", containing } = address;
+  const name = fileName(key, element ? holdsJson(element) : isJson);
   show("download-error", false);
   try {
-    const blob = await api.download({ database, key }, part);
-    const name = key.replace(/%..|\W/g, "_").slice(0, MAX_FILE_NAME) || "value";
+    const blob =
+      element && !element.truncated
+        ? new Blob([bytesOf(element)])
+        : await api.download({ database, key, containing }, element?.source);
     const anchor = document.createElement("a");
     anchor.href = URL.createObjectURL(blob);
-    anchor.download = `${name}.bin`;
+    anchor.download = name;
     anchor.click();
     setTimeout(() => URL.revokeObjectURL(anchor.href), SAVE_MS);
   } catch (error) {
@@ -253,13 +299,13 @@ function showControls() {
   const { database = "", prefix, delimiter, pattern = "", type = "", format = "", key } = address;
   const values = {
     "search-database": database,
-    pattern,
     type,
     format,
     containing: address.containing ?? "",
     delimiter: delimiter || ":",
   };
   for (const [id, value] of Object.entries(values)) field(id).value = decode(value);
+  field("pattern").value = decodePattern(pattern);
   show("scope", Boolean(prefix));
   render(byId("prefix"), decodeName(prefix ?? ""));
   render(byId("value-title"), key !== undefined && literal(decodeName(key)));
@@ -307,6 +353,7 @@ export function showAddress(...refreshed) {
 const keyLinks = () => [...(byId("key-list").querySelector("tbody")?.querySelectorAll("a") ?? [])];
 
 function clearPanes() {
+  matches = undefined;
   for (const pane of [keyPane, prefixPane, valuePane]) pane.clear();
 }
 
@@ -316,6 +363,7 @@ function clearPanes() {
  */
 export function updateKeyBrowser(overview) {
   figures = overview.status?.databases ?? [];
+  for (const pane of [keyPane, prefixPane, valuePane]) pane.recover();
   const readable = readableDatabases(overview);
   if (readable.join() === databases.join()) return;
   databases = readable;
@@ -339,7 +387,7 @@ export function connectKeyBrowser() {
     const fragment = searchLink({
       database,
       prefix,
-      pattern: entered("pattern"),
+      pattern: encodePattern(field("pattern").value),
       type: entered("type"),
     });
     if (fragment === link({})) showAddress(keyPane, prefixPane);
@@ -354,9 +402,9 @@ export function connectKeyBrowser() {
   onSubmit("find", () => go(link({ containing: entered("containing"), from: "" }), valuePane));
   byId("value").addEventListener("click", (event) => {
     const part = closest(event, "[data-download]")?.dataset.download;
-    if (part !== undefined) save(part);
+    if (part !== undefined) save(downloads[Number(part)]);
   });
-  byId("refresh").addEventListener("click", () => showAddress(valuePane));
+  byId("refresh").addEventListener("click", () => showAddress(keyPane, valuePane));
   byId("value-card").addEventListener("keydown", ({ key }) => {
     if (key === "Escape") go(keyLink(undefined));
   });

@@ -13,7 +13,7 @@ import { connectKeyBrowser, showAddress, updateKeyBrowser } from "./keys.js";
 import { showPanels, showStale } from "./panels.js";
 import { showRing } from "./ring.js";
 import { connectShards, showShards } from "./shards.js";
-import { showSlowCommands, showUsers } from "./users.js";
+import { showAudit, showSlowCommands, showUsers } from "./users.js";
 
 const POLL_MS = 2000;
 const POLL_WHILE_MOVING_MS = 1000;
@@ -23,13 +23,13 @@ let last;
 /** Counts the polls, so that only the latest one is shown and schedules another. */
 let polls = 0;
 let timer = 0;
-let hadToken = Boolean(history.state?.hadToken);
 
-/** @param {"live" | "lost" | "login"} connection */
+/** @param {"live" | "lost" | "login" | "token-login"} connection */
 function setConnection(connection) {
   setAttribute(document.body, "data-connection", connection);
   show("offline", connection === "lost");
   show("login", connection === "login");
+  show("token-login", connection === "token-login");
   show("console", last !== undefined);
   show("views", last !== undefined);
   show("logout", Boolean(last?.overview.login.required));
@@ -62,6 +62,7 @@ function showOverview(overview) {
   showStorage(overview);
   showUsers(overview);
   showSlowCommands(overview);
+  showAudit(overview);
   showCharts(overview);
   if (overview.ring) showRing(overview.ring);
   updateForms(overview);
@@ -75,19 +76,24 @@ function showOverview(overview) {
  */
 function logOut(wasRefused) {
   show("console", false);
-  history.replaceState({ hadToken, wasRefused }, "", location.pathname + location.search);
+  history.replaceState({ wasRefused }, "", location.pathname + location.search);
   location.reload();
 }
 
-function askForLogin() {
-  if (api.hasCredentials()) render(byId("login-error"), "Wrong user or password.");
+/** @param {boolean} needsToken Whether the proxy of `kubectl ringkv console` asks, or a router. */
+function askForLogin(needsToken) {
+  const form = needsToken ? "token-login" : "login";
+  if (api.hasCredentials()) {
+    if (needsToken)
+      render(byId("token-error"), "Wrong token. Each run of the command has its own.");
+    else render(byId("login-error"), "Wrong user or password.");
+  }
   // Polling continues without credentials, in case the router stops requiring them.
   api.forgetCredentials();
-  if (document.body.dataset.connection === "login") return;
-  setConnection("login");
-  show("token-hint", hadToken);
+  if (document.body.dataset.connection === form) return;
+  setConnection(form);
   document.title = "Log in · ringkv";
-  field("password").focus();
+  field(needsToken ? "token" : "password").focus();
 }
 
 /** @param {unknown} error */
@@ -111,24 +117,25 @@ async function poll() {
     showOverview(overview);
   } catch (error) {
     if (current !== polls) return;
-    const needsLogin = error instanceof api.ApiError && error.status === 401;
+    const refusal = error instanceof api.ApiError ? error : undefined;
+    const needsToken = refusal?.title === "token required";
+    const needsLogin = needsToken || refusal?.status === 401;
     if (needsLogin && last) return logOut(api.hasCredentials());
-    if (needsLogin) askForLogin();
+    if (needsLogin) askForLogin(needsToken);
     else showFailure(error);
   }
   const isMoving = ["moving", "blocked"].includes(last?.overview.status?.state ?? "");
   timer = setTimeout(poll, isMoving ? POLL_WHILE_MOVING_MS : POLL_MS);
 }
 
-/** Takes the token of `kubectl ringkv console` from the address, and keeps it out of bookmarks. */
-function takeToken() {
+/**
+ * Takes the token of `kubectl ringkv console` from the address, and keeps it out of bookmarks.
+ * @param {string} fragment What replaces it, such as the link to a key that was open before.
+ */
+function takeToken(fragment = "") {
   const token = /^#token=(.+)/.exec(location.hash)?.[1];
-  if (token) {
-    api.setToken(token);
-    hadToken = true;
-  }
-  // The state survives a reload, which the token does not.
-  history.replaceState({ hadToken }, "", token && location.pathname + location.search);
+  if (token) api.setToken(token);
+  history.replaceState(null, "", token && location.pathname + location.search + fragment);
   return Boolean(token);
 }
 
@@ -142,11 +149,23 @@ onSubmit("login", () => {
   render(byId("login-error"));
   poll();
 });
+onSubmit("token-login", () => {
+  api.setToken(
+    encodeURIComponent(
+      field("token")
+        .value.trim()
+        .replace(/^.*#token=/, ""),
+    ),
+  );
+  field("token").value = "";
+  render(byId("token-error"));
+  poll();
+});
 byId("logout").addEventListener("click", () => logOut(false));
 document.addEventListener("click", copyCommand);
 document.addEventListener("visibilitychange", poll);
-addEventListener("hashchange", () => {
-  if (takeToken()) poll();
+addEventListener("hashchange", ({ oldURL }) => {
+  if (takeToken(new URL(oldURL).hash)) poll();
   showAddress();
 });
 if (history.state?.wasRefused) render(byId("login-error"), "Your login is no longer valid.");

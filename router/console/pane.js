@@ -4,7 +4,7 @@
 /** @import { Child } from "./dom.js" */
 
 import { toQuery } from "./address.js";
-import { explain } from "./api.js";
+import { explain, isUnreachable } from "./api.js";
 import { byId, h, icon, note, render, setAttribute } from "./dom.js";
 import { sentence } from "./format.js";
 
@@ -20,6 +20,7 @@ export class Pane {
   #content = () => [];
   /** @type {Map<string, string>} The cursor that led to each cursor, since they only go forward. */
   #previous = new Map();
+  #wasUnreachable = false;
 
   /**
    * @param {string} id The element to fill. Its heading has the ID `${id}-title`.
@@ -57,6 +58,11 @@ export class Pane {
     if (refresh || !before || toQuery(before) !== toQuery(query)) this.#load(query);
   }
 
+  /** Repeats the latest request if it did not reach the router, which has responded since. */
+  recover() {
+    if (this.#wasUnreachable && this.#query) this.#load(this.#query);
+  }
+
   /**
    * The links to other pages.
    * @param {{ start: string, next: string | null }} cursors Those of this page and the next one.
@@ -79,15 +85,18 @@ export class Pane {
   /** @param {Address} query */
   async #load(query) {
     this.#query = query;
+    this.#wasUnreachable = false;
     this.#request.abort();
     this.#request = new AbortController();
     const { signal } = this.#request;
     setAttribute(byId(this.#id), "aria-busy", "true");
     const content = await this.#fetch(query, signal).then(
       (page) => () => this.#describe(page),
-      (error) => () => [
-        h("p", { class: "error", role: "alert" }, icon("critical"), sentence(explain(error))),
-      ],
+      (error) => {
+        if (!signal.aborted) this.#wasUnreachable = isUnreachable(error);
+        const text = sentence(explain(error));
+        return () => [h("p", { class: "error", role: "alert" }, icon("critical"), text)];
+      },
     );
     if (signal.aborted) return;
     setAttribute(byId(this.#id), "aria-busy", null);

@@ -7,6 +7,7 @@
 
 import { toFragment } from "./address.js";
 import { encodeName } from "./bytes.js";
+import { MAX_HISTORY_MS } from "./charts.js";
 import {
   byId,
   command,
@@ -22,16 +23,17 @@ import {
 } from "./dom.js";
 import * as format from "./format.js";
 import { moveLabel, shardLabel } from "./ring.js";
-import { isServing, shardState } from "./shards.js";
+import { counted, isServing, shardState } from "./shards.js";
 import { literal } from "./value.js";
 
 const MAX_LISTED_PAIRS = 6;
-/** Where the CLI looks for a cluster without `--url`. */
-const DEFAULT_URL = "http://localhost:5000";
 const TROUBLESHOOTING_URL = "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md";
 /** The time that a rebalance must have run before its pace says anything. */
 const MIN_ESTIMATE_MS = 3000;
-const CLUSTER_COMMAND = /^ringkv (backup|copies|hash-tags|plan|scale|status)\b(?!.* --url )/;
+/** Every command but these acts on the cluster at `--url`. A bare import or restore is a name. */
+const CLUSTER_COMMAND = /^ringkv (?!(local|certs)\b|(import|restore)$|.* --url )/;
+/** For this long, a router that is not ready counts as starting. */
+const MAX_STARTUP_MS = 30_000;
 
 /** @type {Overview | undefined} */
 let shown;
@@ -57,18 +59,30 @@ const owners = ({ servers }) =>
  */
 const hasFailure = (status) =>
   owners(status).some((shard) => {
-    const { complete = 0, wanted = 0, hosts = {} } = shard.copies ?? {};
-    const isAway = Object.values(hosts).some(({ state }) => state === "away");
+    const { complete = 0, wanted = 0, hosts = {}, joining = [] } = shard.copies ?? {};
+    const isAway = Object.entries(hosts).some(
+      ([host, { state }]) => state === "away" && !joining.includes(host),
+    );
     return !isServing(shard) || (isAway && complete < wanted);
   });
 
+/** @param {Overview} overview */
+const isStarting = ({ status, problems, router }) =>
+  status?.state === "starting" ||
+  status?.state === "bootstrapping" ||
+  (problems.some(({ kind }) => kind === "NotReady") && router.uptime_ms < MAX_STARTUP_MS);
+
+/** @type {(overview: Overview) => Problem[]} Not being ready is no problem during a start. */
+const realProblems = (overview) =>
+  overview.problems.filter(({ kind }) => !(kind === "NotReady" && isStarting(overview)));
+
 /** @type {(overview: Overview) => keyof typeof HEADLINES} */
-export function health({ status, problems }) {
-  const isStarting = status?.state === "starting" || status?.state === "bootstrapping";
-  const worst = problems.find(({ kind }) => !(isStarting && kind === "NotReady"));
+export function health(overview) {
+  const { status } = overview;
+  const [worst] = realProblems(overview);
   if (worst) return worst.severity;
+  if (isStarting(overview)) return "starting";
   if (!status) return "unknown";
-  if (isStarting) return "starting";
   if (status.rebalance) return "moving";
   // The router reports a problem only once it has lasted for a few seconds.
   if (hasFailure(status)) return "degraded";
@@ -128,23 +142,32 @@ export function describe({ status, problems }) {
   return change ? `${counts}. ${change}` : counts;
 }
 
+/** @typedef {[value: number | null | undefined, isLowerBound?: boolean]} Figure */
+
+/** @type {(values: (number | undefined)[]) => Figure} The sum of those that are known. */
+function total(values) {
+  const known = values.filter((value) => value !== undefined);
+  return known.length > 0 ? [format.sum(known), known.length < values.length] : [undefined];
+}
+
 /** @param {Overview} overview */
 function totals({ status, history, router }) {
-  const shards = status?.servers.filter(({ role }) => role !== "retired");
-  const rates = status?.servers.map((shard) => shard.commands_per_second);
+  const shards = status?.servers.filter(({ role }) => role !== "retired") ?? [];
+  const rates = shards.filter((it) => it.role !== "joining").map((it) => it.commands_per_second);
   const latest = history.at(-1);
-  /** @type {[string, string, number | null | undefined, (value: number) => string][]} */
+  const p99 = latest?.p99_ms;
+  /** @type {[string, string, Figure, (value: number) => string][]} */
   const all = [
-    ["shards", "Shards", shards?.length, format.count],
-    ["keys", "Keys", shards && format.sum(shards.map(({ keys }) => keys)), format.count],
-    ["bytes", "Data", shards && format.sum(shards.map(({ bytes }) => bytes)), format.bytes],
-    ["requests", "Commands/s", rates && format.sum(rates), format.count],
-    ["errors", "Errors/s", latest?.errors_per_second, format.compact],
-    ["clients", "Clients", router.clients, format.count],
-    ["latency", "p99 latency", latest?.p99_ms, format.latency],
+    ["shards", "Shards", [shards.length || undefined], format.count],
+    ["keys", "Keys", total(shards.map((shard) => counted(shard, "keys"))), format.count],
+    ["bytes", "Data", total(shards.map((shard) => counted(shard, "bytes"))), format.bytes],
+    ["requests", "Commands/s", total(rates), format.count],
+    ["errors", "Errors/s", [latest?.errors_per_second], format.compact],
+    ["clients", "Clients", [router.clients], format.count],
+    ["latency", "p99 latency", [p99, p99 === latest?.exceeded_ms], format.latency],
   ];
-  return all.map(([id, label, value, toText]) => {
-    const text = format.optional(value, toText);
+  return all.map(([id, label, [value, isLowerBound = false], toText]) => {
+    const text = format.optional(value, (it) => format.atLeast(toText(it), isLowerBound));
     return h(
       "div",
       {},
@@ -194,7 +217,7 @@ const isLocalCommand = (text) => !shown?.kubernetes && CLUSTER_COMMAND.test(text
  */
 export function withUrl(text) {
   const url = new URL(".", location.href).href.slice(0, -1);
-  if (!isLocalCommand(text) || url === DEFAULT_URL) return text;
+  if (!isLocalCommand(text)) return text;
   const isPlain = /^[\w:/.%-]+$/.test(url);
   return `${text} --url ${isPlain ? url : `'${url.replaceAll("'", "%27")}'`}`;
 }
@@ -312,7 +335,11 @@ const collectionNote = ({ type, length }) =>
 function showKeys(status) {
   /** @type {(id: string, columns: string[], rows: Child[][], empty: string) => void} */
   const list = (id, columns, rows, empty) =>
-    showPanel(id, rows.length > 0 && table(columns, rows), status ? empty : "Unknown.");
+    showPanel(
+      id,
+      rows.length > 0 && table(columns, rows),
+      status && !status.databases_partial ? empty : "Unknown.",
+    );
   const hot = (status?.hot_keys ?? []).map((key) => [
     keyName(key),
     format.count(key.commands_per_second),
@@ -396,7 +423,8 @@ function certificateFact({ scope, certificate, expires_ms: at }, now) {
 
 /** @param {Overview} overview With the whole history. */
 export function showPanels(overview) {
-  const { status, kubernetes, router, login, problems, certificates } = overview;
+  const { status, kubernetes, router, login, certificates } = overview;
+  const problems = realProblems(overview);
   shown = overview;
   render(
     byId("cluster"),
@@ -405,7 +433,7 @@ export function showPanels(overview) {
   render(
     byId("router"),
     `Router on ${router.name} · version ${overview.version}`,
-    login.required && ` · role ${login.role}`,
+    login.required && ` · user ${login.user}, role ${login.role}`,
     login.databases && `:${login.databases.join()}`,
   );
   showHeadline(health(overview), describe(overview));
@@ -414,7 +442,11 @@ export function showPanels(overview) {
   render(byId("progress"), ...(status?.rebalance ? progress(status.rebalance) : []));
   show("problems", problems.length > 0);
   render(byId("problem-list"), ...problems.map(problemItem));
-  showPanel("events", eventList(overview), "No scaling, failover or restart in ten minutes.");
+  const period =
+    router.uptime_ms < MAX_HISTORY_MS
+      ? `since this router started, ${format.duration(router.uptime_ms)} ago`
+      : "in ten minutes";
+  showPanel("events", eventList(overview), `No scaling, balance, failover or restart ${period}.`);
   showKeys(status);
   showTransactions(router.transactions);
   const version = status?.version;

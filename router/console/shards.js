@@ -4,7 +4,7 @@
 /** @import { Replication, Shard, Status, SyncState } from "./types.js" */
 
 import { byId, closest, h, icon, moveFocus, render } from "./dom.js";
-import { bytes, capitalize, count, latency, percent } from "./format.js";
+import { bytes, capitalize, count, latency, optional, percent } from "./format.js";
 import { highlightShard, shardLabel } from "./ring.js";
 
 /** A longer table scrolls, so it starts with the shards that are not simply serving. */
@@ -30,6 +30,8 @@ const SYNC_STATES = {
   different: ["critical", "diverged"],
   away: ["critical", "unreachable"],
 };
+/** @type {[Tone, string]} */
+const JOINING = ["busy", "being added"];
 
 /** @type {Status | null} */
 let shown = null;
@@ -41,6 +43,9 @@ const chosen = {};
  * @type {(shard: Shard) => boolean}
  */
 export const isServing = ({ ready, copies }) => ready && (!copies || Boolean(copies.leader));
+
+/** @type {(shard: Shard, figure: "keys" | "bytes") => number | undefined} */
+export const counted = (shard, figure) => (shard.counted ? shard[figure] : undefined);
 
 /** @type {(shard: Shard, status: Status) => keyof typeof STATES} */
 export function shardState(shard, { lost, state, rebalance }) {
@@ -55,10 +60,12 @@ export function shardState(shard, { lost, state, rebalance }) {
 }
 
 /** @param {Replication} replication */
-function followers({ hosts, leader, lag_ms }) {
+function followers({ hosts, leader, lag_ms, joining }) {
   const items = Object.entries(hosts).map(([host, { state, percent: received }]) => {
     if (host === leader) return null;
-    const [tone, label] = SYNC_STATES[state] ?? ["idle", state];
+    const [tone, label] = joining?.includes(host)
+      ? JOINING
+      : (SYNC_STATES[state] ?? ["idle", state]);
     const lag = lag_ms?.[host];
     let detail = label;
     if (state === "filling") detail = `${label} ${received}%`;
@@ -78,14 +85,19 @@ function draw() {
   const isSorted = rows.length > MAX_UNSORTED_ROWS && rows.some(({ state }) => state !== "serving");
   if (isSorted) rows.sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state));
   const isReplicated = rows.some(({ copies }) => copies);
-  const busiest = Math.max(1, ...rows.map((row) => row.commands_per_second));
+  const busiest = Math.max(1, ...rows.map((row) => row.commands_per_second ?? 0));
   // The table is one tab stop, and the arrow keys move within it.
   const tabStop = rows.find(({ name }) => name === chosen.focused) ?? rows[0];
 
-  /** @type {(column: string, value: number, text: string, fill?: string) => Child} */
-  const figure = (column, value, text, fill) =>
-    h("td", { "data-column": column, "data-value": value, "--fill": fill }, text);
-  const body = rows.map(({ name, state, copies, commands_per_second: rate, ...shard }) => {
+  /** @type {(id: string, value: number | undefined, text: typeof count, fill?: string) => Child} */
+  const figure = (column, value, toText, fill) =>
+    h(
+      "td",
+      { "data-column": column, "data-value": value, "--fill": fill },
+      optional(value, toText),
+    );
+  const body = rows.map((shard) => {
+    const { name, state, copies, commands_per_second: rate, arc_share: share } = shard;
     const button = {
       type: "button",
       tabindex: name === tabStop?.name ? 0 : -1,
@@ -96,10 +108,10 @@ function draw() {
       { key: name, "data-shard": name, "data-state": state },
       h("th", { scope: "row" }, h("button", button, shardLabel(name))),
       h("td", { "data-column": "state" }, icon(STATES[state]), capitalize(state)),
-      figure("keys", shard.keys, count(shard.keys)),
-      figure("bytes", shard.bytes, bytes(shard.bytes)),
-      figure("requests", rate, count(rate), (rate / busiest).toFixed(2)),
-      figure("share", shard.arc_share, percent(shard.arc_share)),
+      figure("keys", counted(shard, "keys"), count),
+      figure("bytes", counted(shard, "bytes"), bytes),
+      figure("requests", rate, count, ((rate ?? 0) / busiest).toFixed(2)),
+      figure("share", shard.ready || share > 0 ? share : undefined, percent),
       isReplicated && h("td", { "data-column": "leader" }, copies && (copies.leader ?? "None")),
       isReplicated && h("td", { "data-column": "followers" }, copies && followers(copies)),
     );

@@ -7,6 +7,7 @@ export interface Overview {
   router: {
     id: string;
     name: string;
+    uptime_ms: number;
     clients: number;
     memory: Memory | null;
     transactions: Transactions;
@@ -17,6 +18,9 @@ export interface Overview {
     role: "monitor" | "read" | "write" | "admin" | "custom";
     /** Set if the user is confined to some databases. */
     databases?: number[] | null;
+    user: string;
+    /** Otherwise, `users` has only the user's own load. */
+    sees_other_users: boolean;
   };
   /** Null if the coordinator does not respond. */
   status: Status | null;
@@ -30,6 +34,22 @@ export interface Overview {
   /** Null unless the role is admin. */
   slow_commands: SlowCommand[] | null;
   users: User[];
+  /** Whether a router or one of its threads is missing from `users`. */
+  users_partial: boolean;
+  /** This router's latest entries, newest first. Null unless the role is admin. */
+  audit: AuditEntry[] | null;
+}
+
+export interface AuditEntry {
+  at_ms: number;
+  user: string;
+  client: string;
+  protocol: string;
+  action: string;
+  object: string;
+  database: number | null;
+  outcome: string;
+  count: number;
 }
 
 export interface SlowCommand {
@@ -56,6 +76,9 @@ export interface Status {
   rebalance: Rebalance | null;
   lost: { server: { name: string } }[];
   databases: Database[];
+  /** Whether some shards are missing from those figures. */
+  databases_partial: boolean;
+  balance: { completed_request: string | null };
   /** Missing until the operator, and the router that answers, have been upgraded. */
   version?: { current: string; message: string } | null;
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
@@ -86,14 +109,16 @@ export interface Storage {
   retained_log_bytes: number;
 }
 
-export interface Shard {
+/** `keys` and `bytes` can be read only after a check of `counted`. */
+export type Shard = ShardState &
+  ({ counted: false } | { counted: true; keys: number; bytes: number });
+
+interface ShardState {
   name: string;
   ready: boolean;
   role: "joining" | "member" | "leaving" | "retired";
-  keys: number;
-  bytes: number;
   arc_share: number;
-  commands_per_second: number;
+  commands_per_second?: number;
   usage: {
     disk_bytes: number;
     disk_free_bytes: number;
@@ -122,6 +147,8 @@ export interface Replication {
   complete: number;
   leader: string | null;
   hosts: Record<string, SyncState>;
+  /** The hosts whose new replicas have not responded yet. */
+  joining?: string[];
   lag_ms?: Record<string, number>;
 }
 
@@ -176,11 +203,13 @@ export interface Sample {
   errors_per_second: number;
   p50_ms: number | null;
   p99_ms: number | null;
+  /** The longest measurable latency, if it was exceeded. A quantile of it is a lower bound. */
+  exceeded_ms: number | null;
 }
 
 export interface ClusterEvent {
   at_ms: number;
-  kind: "scaling" | "scaled" | "failover" | "restart";
+  kind: "scaling" | "scaled" | "balancing" | "balanced" | "failover" | "restart";
   text: string;
 }
 
@@ -221,6 +250,9 @@ export interface Preview {
     name: string;
     bytes_before: number;
     bytes_after: number;
+    /** The compressed sizes, which a balance evens out. */
+    stored_bytes_before: number | null;
+    stored_bytes_after: number | null;
     commands_per_second_before: number;
     commands_per_second_after: number;
   }[];
@@ -230,13 +262,20 @@ export interface Preview {
     excess: "size" | "load";
     colocated_database: number | null;
   }[];
+  /** Whether some moves are missing, because their shards could not be asked. */
+  partial: boolean;
   refused: string[];
   /** The kubectl command that makes the change, on Kubernetes. */
   command?: string | null;
 }
 
 /** A byte string, which is text if it is valid UTF-8. `bytes` is its length before truncation. */
-export type Data = ({ text: string } | { base64: string }) & { bytes: number; truncated: boolean };
+export type Data = ({ text: string } | { base64: string }) & {
+  bytes: number;
+  truncated: boolean;
+  /** For a truncated element of a collection, what `GET /keys/download` needs to find it. */
+  source?: string;
+};
 
 /** `id` is the whole name, percent-encoded, or null if that is too long for a URL. */
 export type Name = Data & { id: string | null };
@@ -267,6 +306,8 @@ export interface Prefixes {
   /** Whether the sample has every key. */
   complete: boolean;
   unsampled_keys: number;
+  /** The size of the database according to the shards. Null within a prefix. */
+  stored_bytes: number | null;
 }
 
 export interface StreamEntry {

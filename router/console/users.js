@@ -1,22 +1,64 @@
-// The load of each user, and this router's slow commands.
+// The load of each user, and this router's slow commands and audit log.
 
 /** @import { Overview } from "./types.js" */
 
 import { h, note, scrollable, showPanel, table } from "./dom.js";
-import { clock, count, latency } from "./format.js";
+import { atLeast, clock, count, date, latency } from "./format.js";
 
 const USER_COLUMNS = ["User", "Connections", "Commands/s", "Execution time/s"];
 
 /** @param {Overview} overview */
-export function showUsers({ users }) {
+export function showUsers({ users, users_partial: isPartial, login }) {
   const rows = users.map((user) => [
     h("div", { class: "key" }, user.name),
-    count(user.connections),
-    count(Math.ceil(user.commands_per_second)),
-    latency(user.execution_seconds_per_second * 1000),
+    atLeast(count(user.connections), isPartial),
+    atLeast(count(Math.ceil(user.commands_per_second)), isPartial),
+    atLeast(latency(user.execution_seconds_per_second * 1000), isPartial),
   ]);
-  const content = rows.length > 0 && scrollable("Load by user", table(USER_COLUMNS, rows));
-  showPanel("users", content, "No user of a users file is connected.");
+  const caveat = isPartial && "A router or one of its threads did not respond in time. ";
+  const scope = !login.sees_other_users && "Only an admin or a monitor sees other users.";
+  const content =
+    rows.length > 0 &&
+    h("div", {}, scrollable("Load by user", table(USER_COLUMNS, rows)), note(caveat, scope));
+  const none = scope ? "You have no Redis connection. " : "No named user is connected.";
+  showPanel("users", content, isPartial ? "Unknown. " : none, caveat, scope);
+}
+
+/** @param {Overview} overview */
+export function showAudit({ audit }) {
+  const rows = (audit ?? []).map((entry) => [
+    h(
+      "div",
+      { class: "key" },
+      h("bdi", {}, `${entry.action} ${entry.object}`.trim()),
+      entry.count > 1 && ` (${count(entry.count)} times)`,
+      note(
+        [
+          entry.user && `User ${entry.user}`,
+          entry.protocol,
+          entry.client,
+          entry.database && `database ${entry.database}`,
+        ]
+          .filter(Boolean)
+          .join(", "),
+      ),
+    ),
+    h("div", {}, clock(entry.at_ms), note(date(entry.at_ms))),
+    entry.outcome,
+  ]);
+  const scope = "Other routers have their own entries, and a restart empties this list.";
+  const content =
+    rows.length > 0 &&
+    h(
+      "div",
+      {},
+      note(`The latest entries of this router. ${scope}`),
+      scrollable("Audit entries", table(["Action", "Time", "Outcome"], rows)),
+    );
+  const empty = audit
+    ? `This router has no entries. ${scope}`
+    : "The audit log needs the role admin.";
+  showPanel("audit", content, empty);
 }
 
 /** @param {Overview} overview */

@@ -3,21 +3,16 @@
 /** @import { Child } from "./dom.js" */
 /** @import { ConsumerGroups, Data, StreamEntry, ValuePage } from "./types.js" */
 
-import {
-  encodeData,
-  hexDump,
-  hexText,
-  indentJson,
-  isBinary,
-  nameText,
-  valueText,
-} from "./bytes.js";
+import { hexDump, hexText, indentJson, isBinary, nameText, valueText } from "./bytes.js";
 import { fact, h, note, scrollable, table } from "./dom.js";
 import { bytes, count, duration, optional, plural, UNKNOWN } from "./format.js";
 import { shardLabel } from "./ring.js";
 
 /** A longer element of a collection is collapsed to this many characters. */
 const PREVIEW_LENGTH = 96;
+
+/** @type {Data[]} The elements on the page that can be downloaded, by `data-download`. */
+export const downloads = [];
 
 /** @type {(data: Data, format?: string) => boolean} Without a format, the data decides. */
 const isHex = (data, format) => (format ? format === "hex" : isBinary(data));
@@ -38,23 +33,28 @@ const block = (data, format, offset = 0) =>
 export const literal = (text) =>
   text ? h("bdi", {}, text) : h("span", { class: "note" }, "(empty)");
 
-/** @type {(part: string) => Child} `part` is what `api.download` takes. */
-export const downloadButton = (part) =>
-  h("button", { type: "button", "data-download": part }, "Download");
+/** @type {(data?: Data) => Child} Without an element, it downloads the whole key. */
+export const downloadButton = (data) =>
+  h(
+    "button",
+    { type: "button", "data-download": data ? downloads.push(data) - 1 : "key" },
+    "Download",
+  );
 
-/** @type {(data: Data, format?: string, part?: string) => Child} */
-function element(data, format, part) {
+/** @type {(data: Data, format?: string) => Child} */
+function element(data, format) {
   const label = isHex(data, format) && h("span", { class: "note" }, "hex ");
   const text = label ? hexText(data) : valueText(data);
   const isCut = text.length > PREVIEW_LENGTH || data.truncated;
-  if (!isCut && !asJson(data, format)) return h("div", { class: "key" }, label, literal(text));
+  if (!isCut && !isBinary(data) && !asJson(data, format))
+    return h("div", { class: "key" }, label, literal(text));
   const preview = text.slice(0, PREVIEW_LENGTH).replace(/\s+|\p{Cs}/gu, " ");
   return h(
     "details",
     { class: "key" },
     h("summary", {}, label, literal(preview), isCut && "…"),
     data.truncated && note(`Only the start of its ${bytes(data.bytes)} is shown.`),
-    part !== undefined && downloadButton(part),
+    downloadButton(data),
     block(data, format),
   );
 }
@@ -67,7 +67,9 @@ const streamFields = ({ fields, field_count }, format) =>
     h(
       "dl",
       {},
-      ...fields.map(({ field, value }) => fact(literal(nameText(field)), element(value, format))),
+      ...fields.map(({ field, value }) =>
+        fact(field.truncated ? element(field) : literal(nameText(field)), element(value, format)),
+      ),
     ),
     field_count > fields.length &&
       note(`And ${plural(field_count - fields.length, "more field")}.`),
@@ -75,8 +77,9 @@ const streamFields = ({ fields, field_count }, format) =>
 
 /** @type {(page: ValuePage, format?: string) => Child} */
 function contents({ type, items }, format) {
-  /** @type {(data: Data, part?: string) => Child} */
-  const cell = (data, part) => element(data, format, part);
+  /** @type {(data: Data) => Child} */
+  const cell = (data) => element(data, format);
+  downloads.length = 0;
   switch (type) {
     case "string":
     case "ReJSON-RL":
@@ -84,7 +87,7 @@ function contents({ type, items }, format) {
     case "list":
       return table(
         ["Index", "Element"],
-        items.map(({ index, value }) => [`${index}`, cell(value, `&index=${index}`)]),
+        items.map(({ index, value }) => [`${index}`, cell(value)]),
       );
     case "set":
       return table(
@@ -98,10 +101,9 @@ function contents({ type, items }, format) {
       );
     case "hash": {
       const width = items.some(({ ttl_ms }) => ttl_ms !== null) ? 3 : 2;
-      const rows = items.map(({ field, value, ttl_ms }) => {
-        const part = field.truncated ? undefined : `&field=${encodeData(field)}`;
-        return [element(field), cell(value, part), optional(ttl_ms, duration)].slice(0, width);
-      });
+      const rows = items.map(({ field, value, ttl_ms }) =>
+        [element(field), cell(value), optional(ttl_ms, duration)].slice(0, width),
+      );
       return table(["Field", "Value", "TTL"].slice(0, width), rows);
     }
     case "stream":

@@ -16,7 +16,9 @@ export function launch() {
   const executablePath = process.env.RINGKV_CHROMIUM ?? onPath.find(existsSync);
   assert.ok(executablePath, "install chromium, or set RINGKV_CHROMIUM to the path of a browser");
   const offline = ["--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
-  return chromium.launch({ executablePath, args: ["--disable-gpu", ...offline] });
+  // In the C locale, Chromium replaces the name of a download unless it is ASCII.
+  const env = { ...process.env, LC_ALL: "C.UTF-8" };
+  return chromium.launch({ executablePath, env, args: ["--disable-gpu", ...offline] });
 }
 
 /**
@@ -94,6 +96,13 @@ export async function assertAccessible(page) {
     const width = await page.evaluate(() => document.documentElement.scrollWidth);
     assert.ok(width <= viewport.width, `${width} px of content in ${viewport.width} px`);
   }
+}
+
+/** Fills in the login form. */
+export async function logIn(page, user, password) {
+  await page.getByLabel("User", { exact: true }).fill(user);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
 }
 
 /** Previews scaling to a number of shards. */

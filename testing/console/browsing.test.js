@@ -92,7 +92,11 @@ test("every type is readable at a phone's width, and markup stays text", () =>
     await page.setViewportSize(PHONE);
     for (const [name, ...expected] of [
       [`${MARKUP}:1`, MARKUP],
-      ["json", '{\n  "id": 12345678901234567890\n}', /Size\s+\d+ B\s+TTL\s+9 hours\s+Shard\s+kv-/],
+      [
+        "json",
+        '{\n  "id": 12345678901234567890\n}',
+        /Size\s+\d+ B\s+TTL\s+(10 hours|9 hours 5\d minutes)\s+Shard\s+kv-/,
+      ],
       ["\\xff\\x00A", "ff 00 41"],
       ["(empty)", "nameless"],
       ["list", MARKUP, /Type\s+list/],
@@ -158,6 +162,74 @@ test("a collection is searched, and a value is downloaded", () =>
     assert.equal(await readFile(await download.path(), "utf8"), "held");
   }));
 
+test("a name is found as the list shows it", async () => {
+  const names = [
+    Buffer.from("bin:\xff\x00", "latin1"),
+    "می\u200cخواهم",
+    "👩\u200d💻",
+    "App\\new_1",
+  ];
+  await cluster.send([["SELECT", "4"], ...names.map((name) => ["SET", name, "v"])]);
+  await at("#keys?database=4", async (page) => {
+    const list = page.locator("#key-list");
+    await shows(list, "4 keys");
+    const underline = (element) => getComputedStyle(element).textDecorationLine;
+    assert.equal(await list.locator("td a").first().evaluate(underline), "none");
+    for (const shown of await list.locator("td a").allTextContents()) {
+      for (const pattern of [shown, `${shown}*`]) {
+        await page.getByLabel("Pattern").fill(pattern);
+        await page.keyboard.press("Enter");
+        await shows(list, /^1 key\b/);
+        await shows(list, shown);
+        assert.equal(await page.getByLabel("Pattern").inputValue(), pattern);
+      }
+    }
+  });
+});
+
+test("every kind of element can be downloaded whole, under the name of its key", async () => {
+  const long = "0123456789".repeat(30_000);
+  const cases = [
+    ["множество.bin", long, ["SADD", "множество", long]],
+    ["zset.bin", long, ["ZADD", "zset", "1", long]],
+    ["stream.bin", long, ["XADD", "stream", "*", "field", long]],
+    ["hash.bin", long, ["HSET", "hash", "field", long]],
+    ["list.bin", BINARY, ["RPUSH", "list", BINARY]],
+    ["text.json", '{"a":1}', ["SET", "text", '{"a":1}']],
+  ];
+  await cluster.send([["SELECT", "5"], ...cases.map(([, , command]) => command)]);
+  await at("#keys?database=5", async (page) => {
+    for (const [file, value, [command, key]] of cases) {
+      await link(page, key).click();
+      await shows(page.locator("#value-title"), key);
+      if (command !== "SET") await page.locator("#value summary").click();
+      const saved = page.waitForEvent("download");
+      await page.getByRole("button", { name: "Download" }).click();
+      const download = await saved;
+      assert.equal(download.suggestedFilename(), file);
+      assert.ok(Buffer.from(value).equals(await readFile(await download.path())), file);
+    }
+  });
+});
+
+test("a search in a large set adds to its matches", async () => {
+  await cluster.send([
+    ["SELECT", "6"],
+    ["SADD", "set", ...numbered("m", 5000)],
+  ]);
+  await at("#keys?database=6&key=set&containing=m1", async (page) => {
+    const value = page.locator("#value");
+    for (let found = ""; found !== "1,111 found";) {
+      if (found) await link(page, "Find more").click();
+      const summary = value.getByText(/\d found/);
+      await eventually(async () => assert.notEqual(await summary.innerText(), found));
+      found = await summary.innerText();
+      assert.ok(found === "1,111 found" || found.endsWith("so far"), found);
+    }
+    assert.equal(await value.locator("tbody tr").count(), 1111);
+  });
+});
+
 test("a slow response is dropped, and a deleted key is reported", () =>
   at("#keys?database=2", async (page) => {
     const value = page.locator("#value");
@@ -178,6 +250,7 @@ test("a slow response is dropped, and a deleted key is reported", () =>
     ]);
     await page.getByRole("button", { name: "Refresh" }).click();
     await value.getByRole("alert").waitFor();
+    await link(page, "lock").waitFor({ state: "detached" });
     assert.equal(await value.locator("pre").count(), 0);
   }));
 

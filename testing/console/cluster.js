@@ -3,7 +3,14 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -59,12 +66,72 @@ export class Cluster {
   /** Starts the cluster and waits until it is ready. A restart keeps the data and the ports. */
   async start() {
     this.#ports ??= await freePorts();
-    const ports = [`--resp-port=${this.#ports.resp}`, `--http-port=${this.#ports.http}`];
+    const ports = [
+      `--resp-port=${this.#ports.resp}`,
+      `--http-port=${this.#ports.http}`,
+      `--coordinator-port=${this.#ports.coordinator}`,
+    ];
     const { child, output, finished } = this.#spawn(["local", ...ports, ...this.#flags]);
     this.#supervisor = child;
     const isReady = () => output().includes("ringkv is ready");
     const settled = eventually(() => assert.ok(isReady() || !this.#children.has(child), output()));
     await Promise.race([settled, finished]);
+  }
+
+  /** Starts another router with the same users. Returns its URL, its RESP port and its process. */
+  async addRouter() {
+    const { resp, http } = await freePorts();
+    const { child } = this.#spawn([
+      "router",
+      `--resp=${HOST}:${resp}`,
+      `--http=${HOST}:${http}`,
+      `--coordinator=http://${HOST}:${this.#ports.coordinator}`,
+      "--threads=1",
+      "--users-file=users",
+    ]);
+    const url = `http://${HOST}:${http}/`;
+    await eventually(async () => assert.ok((await fetch(`${url}readyz`)).ok));
+    return { url, port: resp, child };
+  }
+
+  /**
+   * Runs `kubectl ringkv console` as this user, and returns the URL that it prints. A script stands
+   * in for kubectl, whose port-forward leads to this cluster's router.
+   */
+  async plugin(user, password) {
+    const kubectl = `#!/bin/sh
+      case "$*" in
+      config*) echo lab;;
+      "get pods"*) echo '{"items": [{"status": {"phase": "Running"}}]}';;
+      port-forward*) echo 'Forwarding from ${HOST}:${this.#ports.http} -> 5000'; exec /bin/sleep 600;;
+      *) echo '{"metadata": {"name": "demo", "namespace": "shop"}, "spec": {"auth": {}}}';;
+      esac`;
+    writeFileSync(join(this.#directory, "kubectl"), kubectl, { mode: 0o755 });
+    writeFileSync(join(this.#directory, "password"), password);
+    const program = join(this.#directory, "kubectl-ringkv");
+    symlinkSync(resolve(process.env.RINGKV_BIN), program);
+    const args = ["console", "demo", `--user=${user}`, "--password-file=password"];
+    const { output } = this.#spawn(args, program, { PATH: this.#directory });
+    return eventually(() => /http:\S+#token=\w+/.exec(output())?.[0] ?? assert.fail(output()));
+  }
+
+  /** Sends one line to a RESP port, and returns the open socket. */
+  connect(line, port = this.#ports.resp) {
+    const socket = connect(port, HOST).setEncoding("utf8");
+    socket.write(`${line}\r\n`);
+    return socket;
+  }
+
+  /** Pauses a shard's process, restarts the router so that it forgets the shard, and acts. */
+  async withFrozenShard(shard, action) {
+    const pid = childOf(this.#supervisor.pid, ` --name ${shard} `);
+    process.kill(pid, "SIGSTOP");
+    try {
+      process.kill(childOf(this.#supervisor.pid, " router --resp "), "SIGKILL");
+      await action();
+    } finally {
+      process.kill(pid, "SIGCONT");
+    }
   }
 
   /** Stops the cluster and its load, and waits for the processes to exit. */
@@ -138,10 +205,10 @@ export class Cluster {
   }
 
   /** Starts ringkv. `finished` rejects if it fails, unless `stop` ended it. */
-  #spawn(args) {
+  #spawn(args, program = process.env.RINGKV_BIN, env = process.env) {
     assert.ok(process.env.RINGKV_BIN, "set RINGKV_BIN, or run `cargo xtask console`");
-    const options = { cwd: this.#directory, stdio: ["ignore", "pipe", "pipe"] };
-    const child = spawn(resolve(process.env.RINGKV_BIN), args, options);
+    const options = { cwd: this.#directory, env, stdio: ["ignore", "pipe", "pipe"] };
+    const child = spawn(resolve(program), args, options);
     this.#children.add(child);
     let output = "";
     for (const stream of [child.stdout, child.stderr]) {
@@ -157,11 +224,11 @@ export class Cluster {
 }
 
 async function freePorts() {
-  const servers = [createServer(), createServer()];
+  const servers = [createServer(), createServer(), createServer()];
   await Promise.all(servers.map((server) => once(server.listen(0, HOST), "listening")));
-  const [resp, http] = servers.map((server) => server.address().port);
+  const [resp, http, coordinator] = servers.map((server) => server.address().port);
   await Promise.all(servers.map((server) => once(server.close(), "close")));
-  return { resp, http };
+  return { resp, http, coordinator };
 }
 
 /** Returns the PID of the one child of `parent` whose command line contains `words`. */

@@ -88,8 +88,14 @@ test("a lost connection to the router is shown until the router returns", () =>
     await shows(page.locator("#headline"), "Unknown");
     await shows(page.locator("#shards"), "kv-2");
     await assertAccessible(page);
+    await preview(page, 4);
+    await page.getByLabel("Key", { exact: true }).fill("user:42");
+    await shows(page.locator("#plan"), "cannot be reached");
+    await shows(page.locator("#location"), "cannot be reached");
 
     await cluster.start();
+    await shows(page.locator("#plan"), "Preview again");
+    await shows(page.locator("#location"), "Belongs to");
     await page.locator("#offline").waitFor({ state: "hidden" });
     await shows(page.locator("#headline"), "Healthy");
     // The page follows the new router.

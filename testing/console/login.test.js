@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
-import { assertAccessible, launch, preview, shows, withPage } from "./browser.js";
+import { assertAccessible, launch, logIn, preview, shows, withPage } from "./browser.js";
 import { Cluster } from "./cluster.js";
 
 /** Includes a colon and non-ASCII characters, which Basic authentication must preserve. */
@@ -26,15 +26,9 @@ before(async () => {
 
 after(() => Promise.all([browser?.close(), cluster.remove()]));
 
-async function logIn(page, user, password) {
-  await page.getByLabel("User", { exact: true }).fill(user);
-  await page.getByLabel("Password").fill(password);
-  await page.keyboard.press("Enter");
-}
-
 /** Waits for the login form, and checks that not even a hidden element describes the cluster. */
 async function showsOnlyLogin(page) {
-  await page.getByRole("form", { name: "Log in" }).waitFor();
+  await page.getByRole("form", { name: "Log in", exact: true }).waitFor();
   assert.equal(await page.locator("#console").isVisible(), false);
   assert.doesNotMatch(await page.content(), /kv-\d/);
 }
@@ -76,6 +70,52 @@ test("a reader can preview a plan, but only an admin can apply it", () =>
     await apply.click();
     await shows(page.locator("#shards"), "kv-3");
   }));
+
+test("only an admin sees the audit log, which has no passwords", () =>
+  withPage(browser, cluster.url, async (page) => {
+    await cluster.send([["AUTH", "operator", PASSWORD], ["SELECT", "9"], ["FLUSHDB"]]);
+    await logIn(page, "reader", PASSWORD);
+    await shows(page.locator("#router"), "user reader, role read");
+    await shows(page.locator("#audit"), "needs the role admin");
+    await page.reload();
+    await logIn(page, "operator", "misplaced");
+    await shows(page.locator("#login-error"), "Wrong");
+    await logIn(page, "operator", PASSWORD);
+    await shows(
+      page.locator("#audit"),
+      /of this router.*login.*WRONGPASS.*flushdb\s+User operator/s,
+    );
+    assert.doesNotMatch(await page.content(), /misplaced|pä:€/);
+    await assertAccessible(page);
+  }));
+
+test("the plugin's login survives a reload and a pasted link to a key", async () => {
+  const printed = await cluster.plugin("reader", PASSWORD);
+  const link = printed.replace(/#.*/, "#keys?database=1&key=basket");
+  await withPage(browser, printed, async (page) => {
+    await shows(page.locator("#router"), "user reader");
+    assert.doesNotMatch(page.url(), /token/);
+    await page.goto(link);
+    await shows(page.locator("#value"), "apples");
+
+    await page.reload();
+    await shows(page.locator("#token-login"), "kubectl ringkv console");
+    assert.doesNotMatch(await page.content(), /apples|kv-\d/);
+    await page.goto(printed);
+    await shows(page.locator("#value"), "apples");
+  });
+  await withPage(browser, link, async (page) => {
+    const token = page.getByLabel("Address or token");
+    await token.fill("wrong €");
+    await token.press("Enter");
+    await shows(page.locator("#token-error"), "Wrong token");
+    await assertAccessible(page);
+    await token.fill(printed);
+    await token.press("Enter");
+    await shows(page.locator("#value"), "apples");
+    assert.equal(page.url(), link);
+  });
+});
 
 test("a confined user sees only its databases, and nothing is left when its login ends", () =>
   withPage(browser, `${cluster.url}#keys?database=3&key=payroll`, async (page) => {

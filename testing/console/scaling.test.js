@@ -88,3 +88,29 @@ test("the console can be used with the keyboard alone", () =>
     await shows(page.locator("#plan"), /(accepted the change to|now has) 5 shards/);
     assert.equal(await focused.innerText(), "Preview");
   }));
+
+test("a preview during a scaling offers no balance, and ends with the scaling", () =>
+  withPage(browser, cluster.url, async (page) => {
+    const plan = page.locator("#plan");
+    await shows(page.locator("#subline"), "5 of 5 shards");
+    await shows(page.locator("#headline"), "Healthy");
+    // A second page holds the overviews back, so that it is sure to act while the scaling runs.
+    await withPage(browser, cluster.url, async (other) => {
+      let during;
+      await other.route("**/overview?*", async (route) => {
+        const json = during ?? (await (await route.fetch()).json());
+        if (json.status?.rebalance) during = json;
+        await route.fulfill({ json });
+      });
+      await preview(page, 4);
+      await page.getByRole("button", { name: "Scale to 4 shards" }).click();
+      await shows(other.locator("#headline"), "Rebalancing");
+      await preview(other, 4);
+      await shows(other.locator("#plan"), "already changing to 4 shards");
+      await preview(other, 3);
+      await other.getByRole("button", { name: "Scale to 3 shards" }).waitFor();
+      await shows(plan, "now has 4 shards");
+      await other.unrouteAll({ behavior: "wait" });
+      await shows(other.locator("#plan"), "Preview again");
+    });
+  }));
