@@ -442,10 +442,7 @@ export function showPanels(overview) {
   render(byId("progress"), ...(status?.rebalance ? progress(status.rebalance) : []));
   show("problems", problems.length > 0);
   render(byId("problem-list"), ...problems.map(problemItem));
-  const period =
-    router.uptime_ms < MAX_HISTORY_MS
-      ? `since this router started, ${format.duration(router.uptime_ms)} ago`
-      : "in ten minutes";
+  const period = router.uptime_ms < MAX_HISTORY_MS ? "since this router started" : "in ten minutes";
   showPanel("events", eventList(overview), `No scaling, balance, failover or restart ${period}.`);
   showKeys(status);
   showTransactions(router.transactions);

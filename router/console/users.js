@@ -56,7 +56,7 @@ export function showAudit({ audit }) {
       scrollable("Audit entries", table(["Action", "Time", "Outcome"], rows)),
     );
   const empty = audit
-    ? `This router has no entries. ${scope}`
+    ? "No entry at this router since it started."
     : "The audit log needs the role admin.";
   showPanel("audit", content, empty);
 }

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import {
   mkdtempSync,
@@ -22,6 +23,7 @@ export const TIMEOUT_MS = 60_000;
 const POLL_INTERVAL_MS = 200;
 const LOAD_INTERVAL_MS = 100;
 const HOST = "127.0.0.1";
+const LOGIN_FLAGS = ["--users-file=users", "--token-file=token"];
 
 /** Repeats an assertion until it passes, and returns its result. Rethrows after the timeout. */
 export async function eventually(assertion) {
@@ -49,7 +51,8 @@ export class Cluster {
     this.#flags = ["--durability=everysec", "--disk-reserve-bytes=0", ...flags];
     if (users) {
       this.setUsers(users);
-      this.#flags.push("--users-file=users");
+      writeFileSync(join(this.#directory, "token"), randomUUID());
+      this.#flags.push(...LOGIN_FLAGS);
     }
   }
 
@@ -87,7 +90,7 @@ export class Cluster {
       `--http=${HOST}:${http}`,
       `--coordinator=http://${HOST}:${this.#ports.coordinator}`,
       "--threads=1",
-      "--users-file=users",
+      ...LOGIN_FLAGS,
     ]);
     const url = `http://${HOST}:${http}/`;
     await eventually(async () => assert.ok((await fetch(`${url}readyz`)).ok));
