@@ -153,7 +153,9 @@ function describeShards({ shards, oversized_slots }) {
         shardLabel(shard.name),
         bytes(shard.bytes_before),
         bytes(shard.bytes_after),
-        `${optional(shard.stored_bytes_before, bytes)} → ${optional(shard.stored_bytes_after, bytes)}`,
+        [shard.stored_bytes_before, shard.stored_bytes_after]
+          .map((it) => optional(it, bytes))
+          .join(" → "),
         `${count(shard.commands_per_second_before)} → ${count(shard.commands_per_second_after)}`,
       ].slice(0, header.length),
     );

@@ -221,8 +221,7 @@ function describePrefixes({
         : `Estimated from a sample of ${plural(sampled_keys, "key")}.`,
       unsampled_keys > 0 &&
         ` It leaves out about ${plural(unsampled_keys, "key")}, which probably share hash tags.`,
-      isShort &&
-        ` The rows add up to ${bytes(total)}, but the database held ${bytes(stored)} at its last count.`,
+      isShort && ` The rows add up to ${bytes(total)}, but the last count was ${bytes(stored)}.`,
     ),
     rows.length > 0 && h("div", { class: "scroll" }, table(["Prefix", "Keys", "Size"], rows)),
   ];

@@ -106,7 +106,8 @@ export class Cluster {
       case "$*" in
       config*) echo lab;;
       "get pods"*) echo '{"items": [{"status": {"phase": "Running"}}]}';;
-      port-forward*) echo 'Forwarding from ${HOST}:${this.#ports.http} -> 5000'; exec /bin/sleep 600;;
+      port-forward*) echo 'Forwarding from ${HOST}:${this.#ports.http} -> 5000'
+        exec /bin/sleep 600;;
       *) echo '{"metadata": {"name": "demo", "namespace": "shop"}, "spec": {"auth": {}}}';;
       esac`;
     writeFileSync(join(this.#directory, "kubectl"), kubectl, { mode: 0o755 });

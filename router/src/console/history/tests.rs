@@ -66,7 +66,12 @@ fn scaling_lasts_until_every_range_has_its_new_owner() {
 #[test]
 fn a_balance_is_listed_but_another_change_of_the_ring_is_not() {
     let mut before = membership();
-    before.document.placement = ring::Placement::Balanced;
+    let id = "9".repeat(32);
+    let shards = [0, 1, 2].map(|index| view(index, &[]));
+    let members = shards.map(|(name, view)| (name, view.shard.incarnation.to_string()));
+    let members = members.iter().map(|(name, incarnation)| (name.as_str(), incarnation.as_str()));
+    let document = ring::RingDocument::bootstrap(&id, ring::Placement::Balanced, 4, members);
+    before.document = document.unwrap().bootstrapped();
     let mut after = before.clone();
     let mut history = History::default();
     history.observe_table(&table(&before, &before), 1);
