@@ -1,7 +1,7 @@
 //! Shell. The host: a storage pod, or its counterpart in `ringkv local`. While its shard is
 //! unreplicated, it serves that shard itself. Otherwise it runs one process for each replica on its
 //! volume. Commands switch it between the two without a restart
-//! (docs/adr/0019-hosts-on-kubernetes.md, docs/adr/0023-one-supervisor.md).
+//! (docs/adr/0019-hosts-on-kubernetes.md, docs/adr/0010-local-cluster.md).
 
 mod api;
 #[cfg(feature = "kubernetes")]

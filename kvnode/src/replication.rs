@@ -2,7 +2,7 @@
 //! runs the whole shard, while followers only store and apply the Raft log.
 //!
 //! A leader that steps down re-executes its binary to become a follower again, which discards all
-//! uncommitted state in memory (docs/adr/0017-one-process-per-replica.md).
+//! uncommitted state in memory (docs/adr/0015-raft-library.md).
 
 mod address_file;
 mod compression;

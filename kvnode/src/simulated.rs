@@ -1,5 +1,5 @@
 //! Shell. The entry points for the simulation: an unreplicated shard, a host and a replica
-//! (docs/adr/0042-replicated-simulation.md).
+//! (docs/adr/0013-simulation.md).
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Pure. The one check before a cluster of an earlier release gets a new image (ADR 73).
+//! Pure. The one check before a cluster of an earlier release gets a new image (ADR 54).
 //!
 //! A cluster that needs its owner's decision keeps its present image, and is otherwise reconciled
 //! as usual. The check has no state of its own: the StatefulSet has the present image, and what is

@@ -1,4 +1,4 @@
-//! Pure. Decides the size and the storage class that a cluster's volumes should have (ADR 52).
+//! Pure. Decides the size and the storage class that a cluster's volumes should have (ADR 22).
 
 mod class;
 mod growth;

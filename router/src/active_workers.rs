@@ -1,4 +1,4 @@
-//! Shell. How many workers are active, which all threads of a router share (ADR 69).
+//! Shell. How many workers are active, which all threads of a router share (ADR 4).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

@@ -1,5 +1,5 @@
 //! Pure. Sums up the sizes of the databases that have a limit, for the shards and for transactions
-//! across shards (ADR 66).
+//! across shards (ADR 45).
 
 use resp::commands::Growth;
 use runner::FullDatabase;

@@ -1,4 +1,4 @@
-//! Pure. Keeps each database that has a limit within it, across the cluster (ADR 66).
+//! Pure. Keeps each database that has a limit within it, across the cluster (ADR 45).
 //!
 //! Routers report the limit, and the database's size on the other shards. A scan measures it on
 //! this one, lap after lap. A lap starts when the writes since the last one could make a

@@ -1,4 +1,4 @@
-//! Pure. The keys of the GETs that are next in a connection's input (ADR 53).
+//! Pure. The keys of the GETs that are next in a connection's input (ADR 7).
 //!
 //! Most of the time of a lookup in a large cache is spent waiting for main memory. Knowing several
 //! keys lets the store wait for all of them at once. Each GET then reuses its key, so that it is

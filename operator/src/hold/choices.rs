@@ -1,4 +1,4 @@
-//! Pure. Finds the unset fields whose defaults differ from those of earlier releases (ADR 77).
+//! Pure. Finds the unset fields whose defaults differ from those of earlier releases (ADR 76).
 
 use std::collections::BTreeMap;
 

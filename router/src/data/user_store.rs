@@ -1,4 +1,4 @@
-//! Shell. Reads and changes the users of ACL SETUSER, which are one record of the cluster (ADR 85).
+//! Shell. Reads and changes the users of ACL SETUSER, which are one record of the cluster (ADR 27).
 
 use std::borrow::Cow;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
 //! Shell. A replicated cluster: real hosts run the replicas of three or four shards, while faults
-//! strike at their leaders (docs/adr/0042-replicated-simulation.md).
+//! strike at their leaders (docs/adr/0013-simulation.md).
 
 mod committed;
 mod fault;

@@ -1,5 +1,5 @@
 //! Pure. The limits on the sizes of databases, and what routers and shards tell each other to
-//! enforce them (ADR 66).
+//! enforce them (ADR 45).
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Pure. Chooses tokens by the measured size and load of the shards (ADR 51).
+//! Pure. Chooses tokens by the measured size and load of the shards (ADR 1).
 //!
 //! The ring is cut into pieces: each heavy slot, and stretches of ordinary slots between them.
 //! [`packing`] assigns those pieces to the members, and leaves as many as it can where they are.

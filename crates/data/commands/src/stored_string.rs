@@ -1,4 +1,4 @@
-//! Pure. Reads and changes parts of a string, whether it is one record or paged (ADR 88).
+//! Pure. Reads and changes parts of a string, whether it is one record or paged (ADR 30).
 
 use std::ops::{ControlFlow, Range};
 

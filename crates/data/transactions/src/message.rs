@@ -70,7 +70,7 @@ impl DatabaseLock {
     }
 }
 
-/// How a key stands with the blocked clients that wait for it (ADR 84).
+/// How a key stands with the blocked clients that wait for it (ADR 31).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precedence {
     /// A write may wake some.

@@ -196,7 +196,7 @@ pub enum Event {
     },
     /// A database has been flushed. Only a worker that tracks keys hears of it.
     Flushed,
-    /// Replies wait until the worker [acknowledges](Request::Acknowledge) this number (ADR 83).
+    /// Replies wait until the worker [acknowledges](Request::Acknowledge) this number (ADR 63).
     Checkpoint(u64),
 }
 

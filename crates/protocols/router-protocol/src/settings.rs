@@ -112,7 +112,7 @@ pub static STANDALONE: Setting = Setting {
     format: |value| DatabaseSet::from_bits(value as u16).to_string(),
 };
 
-/// The [value](Closure::value) of the restore or import that is filling a database (ADR 79).
+/// The [value](Closure::value) of the restore or import that is filling a database (ADR 78).
 pub static CLOSED: Setting = Setting {
     name: "closed-for",
     is_per_database: true,

@@ -1,4 +1,4 @@
-//! Shell. Closes the databases that a restore or an import fills, and opens them again (ADR 79).
+//! Shell. Closes the databases that a restore or an import fills, and opens them again (ADR 78).
 
 use resp::{Command, Value};
 use ring::DatabaseSet;

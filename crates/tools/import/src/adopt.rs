@@ -1,4 +1,4 @@
-//! Shell. Gives the cluster the behavior of a source, or finds out that it cannot (ADR 80).
+//! Shell. Gives the cluster the behavior of a source, or finds out that it cannot (ADR 25).
 
 use bulk::{Cluster, Progress};
 use ring::DatabaseSet;

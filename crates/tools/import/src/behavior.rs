@@ -1,4 +1,4 @@
-//! Pure. Compares the settings of a source with those of the cluster (ADR 80).
+//! Pure. Compares the settings of a source with those of the cluster (ADR 25).
 //!
 //! A difference is removed by changing a setting of the cluster, or fails the import, or is named
 //! in a warning if it puts no key at risk.

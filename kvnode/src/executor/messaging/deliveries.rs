@@ -1,5 +1,5 @@
 //! Pure. Decides which replies must wait until routers have acknowledged the messages and
-//! invalidations on their feeds (ADR 83).
+//! invalidations on their feeds (ADR 63).
 //!
 //! Each such *delivery* has a number. A reply waits for the deliveries of its own request, and for
 //! those of earlier requests that have written one of its keys.

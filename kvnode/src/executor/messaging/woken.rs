@@ -1,5 +1,5 @@
 //! Pure. Keeps other commands off a key until the clients that it has woken have had their turn
-//! (ADR 84). Times are measured since system boot.
+//! (ADR 31). Times are measured since system boot.
 //!
 //! Pushes pass, so on a busy key some client may always be woken. Once other commands have waited
 //! for long, pushes therefore wait too, and then let those commands go first.

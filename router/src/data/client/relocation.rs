@@ -1,4 +1,4 @@
-//! Shell. Brings a client to a quiet point, and carries its state to another worker (ADR 69).
+//! Shell. Brings a client to a quiet point, and carries its state to another worker (ADR 4).
 
 use std::mem::{replace, take};
 use std::rc::Rc;

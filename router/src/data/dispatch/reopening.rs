@@ -1,4 +1,4 @@
-//! Shell. FLUSHDB and FLUSHALL of closed databases, which give up their restore or import (ADR 79).
+//! Shell. FLUSHDB and FLUSHALL of closed databases, which give up their restore or import (ADR 78).
 
 use std::rc::Rc;
 

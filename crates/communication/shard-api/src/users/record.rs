@@ -1,4 +1,4 @@
-//! Pure. The record in which a cluster stores the users of ACL SETUSER (ADR 85).
+//! Pure. The record in which a cluster stores the users of ACL SETUSER (ADR 27).
 //!
 //! It is an ACL file with hashed passwords, whose first line has the format and the revision.
 

@@ -1,4 +1,4 @@
-//! Pure. The layout of a paged string (ADR 88).
+//! Pure. The layout of a paged string (ADR 30).
 //!
 //! The string is cut into *chunks* of [`CHUNK_BYTES`]. Each is an entry of a tree, unless it has
 //! only zeros. Its key is its index (4 bytes). Its value is the number of zeros that it starts with

@@ -1,4 +1,4 @@
-//! Pure. RINGKV.LOAD, which writes a collection in parts that may be repeated (ADR 33).
+//! Pure. RINGKV.LOAD, which writes a collection in parts that may be repeated (ADR 24).
 //!
 //! Until the last part, the collection is staged under a hidden key in the slot of its real one. A
 //! second hidden record has the [`Progress`].

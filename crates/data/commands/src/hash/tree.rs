@@ -1,4 +1,4 @@
-//! Pure. How a hash is stored as a tree (ADR 47). Only a [`Kind::ExpiringHash`] has the last two
+//! Pure. How a hash is stored as a tree (ADR 30). Only a [`Kind::ExpiringHash`] has the last two
 //! indexes, with one entry in each for every field that has a TTL:
 //!
 //! | Index | Key | Value |

@@ -1,4 +1,4 @@
-//! Shell. The row cache, which holds the newest value that the SSTs have for a key (ADR 53).
+//! Shell. The row cache, which holds the newest value that the SSTs have for a key (ADR 7).
 //!
 //! Records are sorted by hash, so the neighbours of a hot key are cold and would take up most of a
 //! block cache. Only a flush changes what the SSTs hold, and it updates the cache while its

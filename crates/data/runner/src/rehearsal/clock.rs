@@ -1,4 +1,4 @@
-//! Pure. Gives each request across shards one time, from the clocks of its shards (ADR 56).
+//! Pure. Gives each request across shards one time, from the clocks of its shards (ADR 9).
 //!
 //! The time is later than the request's last lock by every shard's clock, so it follows all earlier
 //! requests on its keys. If the result reveals that time, the locks are kept until every clock has

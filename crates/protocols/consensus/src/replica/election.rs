@@ -1,5 +1,5 @@
 //! Pure. A replica's timers: when a leader sends heartbeats, and when a follower gives up on its
-//! leader and campaigns (docs/adr/0040-fast-failover.md).
+//! leader and campaigns (docs/adr/0016-leases-and-replica-identity.md).
 
 use std::time::Duration;
 

@@ -31,7 +31,7 @@ pub(super) struct Journal {
     position: u64,
     /// Earlier positions, each with the time at which the messages before it are dropped.
     checkpoints: VecDeque<(Duration, u64)>,
-    /// The feeds that the next leader must wait for (ADR 83).
+    /// The feeds that the next leader must wait for (ADR 63).
     feeds: Vec<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Pure. The namespaces of channels, and which of them a message reaches (ADR 65).
+//! Pure. The namespaces of channels, and which of them a message reaches (ADR 27).
 
 use ring::DatabaseSet;
 

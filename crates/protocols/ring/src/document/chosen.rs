@@ -1,4 +1,4 @@
-//! Pure. Chosen tokens, which can give any range of slots to any member (ADR 51).
+//! Pure. Chosen tokens, which can give any range of slots to any member (ADR 1).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Pure. The databases that are closed to clients while a restore or an import fills them (ADR 79).
+//! Pure. The databases that are closed to clients while a restore or an import fills them (ADR 78).
 
 use std::fmt;
 

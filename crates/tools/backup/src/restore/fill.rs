@@ -1,4 +1,4 @@
-//! Shell. Fills empty databases, which are closed to clients until they equal the backup (ADR 79).
+//! Shell. Fills empty databases, which are closed to clients until they equal the backup (ADR 78).
 //!
 //! The order of the steps makes every crash recoverable: close, check, set the marker, write,
 //! compare, finish the marker, open. Whatever is still closed is written and compared again.

@@ -22,7 +22,7 @@ pub(super) fn can_divide(request: &Request, owner: impl Fn(Point) -> Option<Shar
     let is_divisible = |call: Call<'_>| {
         (suits_part(call.spec) || request.message_key().is_some())
             && !call.keys.is_empty()
-            // A request across shards has one time (ADR 56).
+            // A request across shards has one time (ADR 9).
             && (is_local || !uses_time(call) && (is_splittable(call) || has_one_owner(call.keys)))
     };
     // A vote does not say whose writes it holds.
