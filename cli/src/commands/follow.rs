@@ -65,7 +65,7 @@ pub(crate) async fn follow(
             return Err(Failure::other(message));
         }
         for reason in reasons.observe(now, &reasons::collect(&status)) {
-            view.eprintln(&reason);
+            view.eprintln(&client.address_commands(&reason));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -131,7 +131,7 @@ pub(super) async fn run(
 
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&controller).run());
-    tasks.spawn(watch(Arc::clone(&controller), terminal.clone()));
+    tasks.spawn(watch(Arc::clone(&controller), probe_of(public)?, terminal.clone()));
     tasks.spawn(Upgrader::new(&controller, options.upgrade, is_rolled_out, &terminal).run(probe));
     tokio::select! {
         _ = signals.recv() => {}
@@ -258,7 +258,7 @@ async fn show_errors(logs: &mut Logs, terminal: &Terminal) {
 }
 
 /// Displays rebalance progress, replica changes and reasons for waiting. Never returns.
-async fn watch(controller: Arc<Controller>, terminal: Terminal) {
+async fn watch(controller: Arc<Controller>, client: ClusterClient, terminal: Terminal) {
     let mut view = ProgressView::new(terminal);
     let (mut reasons, mut replicas) = (Reasons::default(), ReplicaReporter::default());
     let clock = SystemClock::new();
@@ -270,7 +270,7 @@ async fn watch(controller: Arc<Controller>, terminal: Terminal) {
         view.show(&status);
         replicas.observe(&status).iter().for_each(|line| view.eprintln(line));
         for reason in reasons.observe(clock.monotonic(), &reasons::collect(&status)) {
-            view.eprintln(&reason);
+            view.eprintln(&client.address_commands(&reason));
         }
     }
 }
