@@ -247,14 +247,7 @@ impl Counter {
                 preview.refused.extend(obstacles.reasons());
                 preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
                 preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
-                let moves = counted.into_iter().map(|(one, count)| PreviewMove {
-                    ring_share: one.ranges.share(),
-                    source: one.source,
-                    target: one.target,
-                    keys: count.keys,
-                    bytes: count.bytes,
-                });
-                preview.moves = moves.collect();
+                preview.moves = counted.into_iter().map(preview_of_move).collect();
             }
             Err(message) => {
                 preview.refused.push(message);
@@ -264,6 +257,16 @@ impl Counter {
         preview.is_partial |= !observed.unreachable.is_empty();
         preview.estimated = estimate;
         Ok(Preview { joining: change.joining, leaving: change.leaving, ..preview })
+    }
+}
+
+fn preview_of_move((one, count): (Move, Count)) -> PreviewMove {
+    PreviewMove {
+        ring_share: one.ranges.share(),
+        source: one.source,
+        target: one.target,
+        keys: count.keys,
+        bytes: count.bytes,
     }
 }
 

@@ -1,5 +1,5 @@
 //! Shell. Helps replicas tell a failed peer from a busy one: schedules keepalives, passes on exit
-//! notices, and keeps slow disks from breaking elections (docs/adr/0016-leases-and-replica-identity.md).
+//! notices, and keeps slow disks from breaking elections (ADR 16).
 
 use std::time::Duration;
 
