@@ -155,7 +155,7 @@ fn the_paged_strings_and_compressed_logs_of_0_6_0_open_whole_and_can_move() -> a
             let mut cluster = open(fixture, sizes[0]).await?;
             for shards in sizes {
                 cluster.change("/scale", json!({ "shards": shards })).await?;
-                cluster.wait_settled(shards).await?;
+                cluster.wait_settled(shards.into()).await?;
                 require_contents_of_0_3_0(&cluster).await?;
                 let mut client = cluster.client().await?;
                 for (command, expected) in [
