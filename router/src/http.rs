@@ -83,7 +83,6 @@ struct Inner {
     access: Access,
     audited_keys: Option<KeyFilter>,
     audits_logins: bool,
-    admin_paths: Vec<&'static str>,
     host_names: HostNames,
     user_clients_max: UserLimits,
     exports_user_names: bool,
@@ -134,7 +133,6 @@ impl Api {
             readiness,
             access: config.access.clone(),
             audited_keys: KeyFilter::new(&config.options.audit_keys),
-            admin_paths: audit::admin_paths(guarded_route_list()),
             audits_logins: config.options.audit_logins,
             host_names: login::host_names(config),
             user_clients_max: config.options.max_user_clients.clone(),
@@ -224,9 +222,9 @@ pub(crate) async fn serve(
         tokio::spawn(Arc::clone(inspector).run());
     }
     let security = api.0.security.clone();
-    let routes = guarded_routes()
-        .router
-        .route_layer(from_fn_with_state(api.clone(), audit::record))
+    let Routes { router, list } = guarded_routes();
+    let routes = router
+        .route_layer(from_fn_with_state((api.clone(), audit::admin_paths(list)), audit::record))
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .merge(console::routes())
         .merge(shard_api::token_route(api.0.access.token.clone()))

@@ -1,5 +1,7 @@
 //! Shell. Adds HTTP requests to the audit log: those for admins, refused ones, and audited writes.
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::Method;
@@ -17,7 +19,7 @@ const MAX_QUERY_BYTES: usize = 256;
 
 /// Middleware that follows the login.
 pub(super) async fn record(
-    State(api): State<Api>,
+    State((api, admin_paths)): State<(Api, Arc<[&'static str]>)>,
     Extension(caller): Extension<Caller>,
     path: MatchedPath,
     request: Request,
@@ -25,7 +27,7 @@ pub(super) async fn record(
 ) -> Response {
     let audit = &api.0.router.metrics.audit;
     let route = Action::named(&format!("{} {}", request.method(), path.as_str()));
-    let audited = describe(&api, &request, path.as_str(), &route);
+    let audited = describe(&api, &admin_paths, &request, path.as_str(), &route);
     let pending = audited.map(|(action, class)| audit.start(caller.clone(), action, class));
     let response = next.run(request).await;
     if let Some(Refused { reason, object }) = response.extensions().get::<Refused>().cloned() {
@@ -46,9 +48,15 @@ pub(super) async fn record(
 }
 
 /// The entry of a request, if it gets one. `route` names its method and the template of its `path`.
-fn describe(api: &Api, request: &Request, path: &str, route: &Action) -> Option<(Action, Class)> {
+fn describe(
+    api: &Api,
+    admin_paths: &[&str],
+    request: &Request,
+    path: &str,
+    route: &Action,
+) -> Option<(Action, Class)> {
     let method = request.method();
-    if api.0.admin_paths.contains(&path) {
+    if admin_paths.contains(&path) {
         // One backup, restore or import sends thousands of these.
         let is_transfer =
             ["/pipeline", "/snapshots/", "/archive/"].iter().any(|it| path.starts_with(it));
@@ -65,6 +73,6 @@ fn describe(api: &Api, request: &Request, path: &str, route: &Action) -> Option<
 }
 
 /// The paths of the routes that need the role `admin`.
-pub(super) fn admin_paths(routes: Vec<(Method, &'static str, Role)>) -> Vec<&'static str> {
+pub(super) fn admin_paths(routes: Vec<(Method, &'static str, Role)>) -> Arc<[&'static str]> {
     routes.into_iter().filter(|(.., role)| *role == Role::Admin).map(|(_, path, _)| path).collect()
 }
