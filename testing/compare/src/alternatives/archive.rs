@@ -14,7 +14,7 @@ use serde::Deserialize;
 use shell::clock::{Clock as _, SystemClock};
 use testkit::profile::Profile;
 
-use super::backup::{MAX_RSS_MIB, TRANSFER_TIMEOUT, ringkv, run_command};
+use super::backup::{MAX_RSS_MIB, TRANSFER_TIMEOUT, ringkv};
 use super::cross_shard::load::Sampling;
 use super::cross_shard::production::Production;
 use super::workload::Durability;
@@ -76,13 +76,9 @@ impl ArchiveBenchmark {
 
         let target = setup.cluster(self.shards.into(), Durability::Everysec, false)?;
         let words = ["restore", "--at=latest", "--scratch-dir=scratch"];
-        // This rebuilds the whole point, but writes no key.
-        let replay_only = [&words[..], &["--only=nothing"]].concat();
-        let replay = run_command(setup, &target, &replay_only, &location)?;
-        add("replay of the bases and the log, s", replay.seconds, Goal::Informational);
-        let speedup = writing.as_secs_f64() / replay.seconds;
-        add("replay, speed ÷ writes", speedup, Goal::AtLeast(MIN_REPLAY_SPEEDUP));
         let restore = ringkv(setup, &target, &words, &location)?;
+        let speedup = writing.as_secs_f64() / restore.seconds;
+        add("restore, speed ÷ writes", speedup, Goal::AtLeast(MIN_REPLAY_SPEEDUP));
         add("restore, s", restore.seconds, Goal::Informational);
         add("restore, peak RSS, MiB", restore.peak_mib, Goal::AtMost(MAX_RSS_MIB));
         Ok(())

@@ -203,7 +203,7 @@ pub(super) fn ringkv(
     Ok(run)
 }
 
-pub(super) fn run_command(
+fn run_command(
     setup: &Setup<'_>,
     cluster: &LocalCluster,
     words: &[&str],
