@@ -3,6 +3,8 @@
 
 mod page;
 
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -16,7 +18,7 @@ use crate::alternatives::headline;
 
 const PAGE: &str = "docs/reference/benchmarks.md";
 
-/// Runs every benchmark of the page.
+/// Runs every benchmark of the page. After a failure, it resumes if the binary is unchanged.
 ///
 /// # Errors
 /// Fails if a benchmark fails or prints no table, in which case the page is not written.
@@ -24,18 +26,26 @@ pub(crate) fn run(global: &GlobalOptions) -> anyhow::Result<()> {
     ensure!(global.keys.is_none(), "the page sets --keys for each benchmark; omit it");
     let program = release::given_or_built(global.program.as_deref())?;
     let commands = page::commands(page::TEMPLATE);
+    let built_at = program.metadata()?.mtime();
+    let saved = release::target_directory().join(format!("bench-manual/{built_at}"));
     let mut outputs = Vec::new();
     for (number, arguments) in (1..).zip(&commands) {
         println!("==> [{number}/{}] {arguments}", commands.len());
-        let started = Instant::now();
-        outputs.push(output(arguments, &program, global.install).context(arguments.to_string())?);
-        println!("took {} s", started.elapsed().as_secs());
+        let (file, started) = (saved.join(arguments), Instant::now());
+        if !file.exists() {
+            let text =
+                output(arguments, &program, global.install).context(arguments.to_string())?;
+            write(&file, text.as_bytes())?;
+            println!("took {} s", started.elapsed().as_secs());
+        }
+        outputs.push(page::tables(&fs::read_to_string(file)?));
     }
     let conditions = headline::conditions(&program, true, global)?.table();
-    write(&root().join(PAGE), page::render(page::TEMPLATE, &conditions, &outputs).as_bytes())
+    write(&root().join(PAGE), page::render(page::TEMPLATE, &conditions, &outputs).as_bytes())?;
+    Ok(fs::remove_dir_all(saved)?)
 }
 
-/// Returns the tables of one benchmark. Each has a process of its own, because some change their
+/// Returns what one benchmark prints. Each has a process of its own, because some change their
 /// process's CPUs or namespaces.
 fn output(arguments: &str, program: &Path, install: bool) -> anyhow::Result<String> {
     let mut command = Command::new(std::env::current_exe()?);
@@ -44,7 +54,6 @@ fn output(arguments: &str, program: &Path, install: bool) -> anyhow::Result<Stri
     let text = String::from_utf8(output.stdout)?;
     print!("{text}");
     ensure!(output.status.success(), "{}", output.status);
-    let tables = page::tables(&text);
-    ensure!(!tables.is_empty(), "it printed no table");
-    Ok(tables)
+    ensure!(!page::tables(&text).is_empty(), "it printed no table");
+    Ok(text)
 }
