@@ -335,6 +335,7 @@ fn hand_back(
 }
 
 /// Runs every check that can stop a command, before any of it is applied.
+#[inline]
 fn check_keys(
     state: &mut ShardState,
     session: &ShardSession,

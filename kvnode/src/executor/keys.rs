@@ -128,6 +128,7 @@ impl ShardState {
 
     /// Blocks commands in two cases. While the leader's lease is unconfirmed, another replica may
     /// be the leader. Until the shard is admitted, key placement is unknown.
+    #[inline]
     pub(super) fn check_admission(&self, session: &ShardSession) -> Result<(), NotRun> {
         if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived_by)
