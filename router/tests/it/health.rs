@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use router::Router;
 use shard_api::health::{Health, HealthWatch, Kind};
 use testkit::until;
 
+use crate::http::request;
 use crate::servers::background;
 use crate::world::{World, key_in, part};
 
@@ -54,4 +56,24 @@ fn an_outage_that_only_the_router_sees_reaches_metrics_health_checks_and_the_ope
     until("the watch reports the outage", || watch.findings().outage.is_some());
     world.announce(&world.shards);
     until("the watch reports its end", || watch.findings().outage.is_none());
+}
+
+#[test]
+fn a_cached_health_check_does_not_contradict_the_readiness_probe() {
+    let world = World::start(1);
+    world.memberships.send_modify(|membership| {
+        membership.generation += 1;
+        membership.shards.clear();
+    });
+    let router = Router::start(world.config.clone()).expect("a second router");
+    let get = |path| request(&router, "GET", path, &[], b"");
+    let is_reported_unready = || {
+        let health: Health = serde_json::from_str(&get("/health").body).expect("a health report");
+        health.problems.iter().any(|problem| problem.kind == Kind::NotReady)
+    };
+    assert!(is_reported_unready());
+
+    world.announce(&world.shards);
+    until("it is ready", || get("/readyz").status == 200);
+    assert!(!is_reported_unready());
 }
