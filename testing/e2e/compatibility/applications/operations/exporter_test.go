@@ -48,7 +48,13 @@ func TestExporterGetsAllItsMetricsAsMonitor(t *testing.T) {
 	_, err = admin.Do("ACL", "LOG", "RESET")
 	check(t, err)
 	// Some metrics appear only after their first event, which a scrape itself can cause.
-	scrape(t, "admin")
+	// Keys are counted in the background.
+	for deadline := time.Now().Add(time.Minute); scrape(t, "admin")["redis_db_keys"] == 0; {
+		if time.Now().After(deadline) {
+			t.Fatal("the key is never counted")
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 
 	expected, seen := scrape(t, "admin"), scrape(t, "monitor")
 	for _, name := range slices.Sorted(maps.Keys(expected)) {
