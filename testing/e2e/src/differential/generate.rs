@@ -374,7 +374,7 @@ impl Steps {
             b"*+1\r\n$4\r\nPING\r\n",
             b"PING\n",
         ];
-        let mut bytes = Vec::new();
+        let (mut bytes, mut is_damaged) = (Vec::new(), false);
         for _ in 0..1 + self.random.below(4) {
             match self.random.below(3) {
                 0 => bytes.extend_from_slice(self.random.one_of::<&[u8]>(&starts)),
@@ -388,10 +388,16 @@ impl Steps {
                         let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
                         let index = self.random.below(len) as usize;
                         frame[index] = *self.random.one_of(b"\r\n $*0192x-");
+                        is_damaged = true;
                     }
                     bytes.extend(frame);
                 }
             }
+        }
+        if is_damaged {
+            // An argument may now be read as an inline command. If that contains a NUL, Redis never
+            // finds the end of its line, and stops replying.
+            bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = 1);
         }
         if self.random.once_in(3) {
             bytes.extend_from_slice(b"QUIT\r\nPING\r\n");
