@@ -14,6 +14,7 @@ use crate::kubelet::{DISK_LABEL, LABEL, UNPROVISIONED};
 use crate::lock;
 
 const PVCS: &str = "persistentvolumeclaims";
+const SECRETS: &str = "secrets";
 
 /// The tool that restores an object owns its fields. Settings must be removable all the same.
 pub(super) async fn objects(it: &Installation) -> anyhow::Result<()> {
@@ -72,9 +73,13 @@ pub(super) async fn unbound_pvcs(it: &Installation) -> anyhow::Result<()> {
 async fn export_and_stop(it: &Installation) -> anyhow::Result<Objects> {
     let objects = it.bench.api.objects(&it.bench.namespace).await?;
     it.bench.api.delete(&it.bench.path(), &json!({})).await?;
-    for kind in objects.keys().filter(|kind| *kind != PVCS) {
+    for kind in objects.keys().filter(|kind| ![PVCS, SECRETS].contains(&kind.as_str())) {
         wait_gone(it, kind).await?;
     }
+    // Some Secrets are retained with the PVCs, but a restore must not depend on that.
+    let selected = format!("{}?labelSelector={LABEL}", it.path(SECRETS, ""));
+    it.bench.api.delete(&selected, &json!({})).await?;
+    wait_gone(it, SECRETS).await?;
     Ok(objects)
 }
 
