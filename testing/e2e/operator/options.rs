@@ -35,9 +35,9 @@ pub(crate) struct Options {
     /// Instead of testing, benchmark one cluster-wide operator with N clusters
     #[arg(long, value_name = "N", exclusive = true)]
     pub(crate) scale: Option<NonZeroUsize>,
-    /// Instead of injecting faults, change and revert every field of the spec
-    #[arg(long)]
-    pub(crate) sweep: bool,
+    /// Instead of injecting faults, change and revert every field of the spec, or the named ones
+    #[arg(long, value_name = "FIELD", num_args = 0..)]
+    pub(crate) sweep: Option<Vec<String>>,
     /// Instead of injecting faults, run a drill such as replicated/delete/secrets/demo-auth, a
     /// group such as replicated/delete or quota, or all; may be repeated
     #[arg(long = "drill", value_name = "NAME")]
@@ -57,7 +57,7 @@ impl Options {
         let names: Vec<&str> = named.collect();
         WORKFLOWS.iter().filter(move |one| match names[..] {
             [] if self.all => true,
-            [] if self.sweep => one.name == "create",
+            [] if self.sweep.is_some() => one.name == "create",
             [] if self.restarts.is_some() => false,
             [] => SHORT.contains(&one.name) || one.is_replicated(),
             _ => names.contains(&one.name),

@@ -124,13 +124,16 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
         return drills::run(kubelet, &options.drills).await;
     }
     let references = references(options, kubelet).await?;
-    let mut tasks: VecDeque<Task> = if options.sweep {
+    let mut tasks: VecDeque<Task> = if let Some(names) = &options.sweep {
         let definition = kubelet.api.get(CRD_PATH).await?;
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         let uncovered = uncovered_fields(&schema["properties"]["spec"]);
         ensure!(uncovered.is_empty(), "the sweep does not cover {}", uncovered.join(", "));
         let scenarios = SCENARIOS.map(|(name, scenario)| (name, Trial::Scenario(scenario)));
-        trials().chain(scenarios).map(|(name, trial)| Task::Trial(name, trial)).collect()
+        let mut trials: Vec<_> = trials().chain(scenarios).collect();
+        trials.retain(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
+        ensure!(trials.len() >= names.len(), "not all of {names:?} are trials of the sweep");
+        trials.into_iter().map(|(name, trial)| Task::Trial(name, trial)).collect()
     } else if options.cases.is_empty() {
         cases(options, &references).into_iter().map(Task::Case).collect()
     } else {

@@ -40,7 +40,7 @@ impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Case(case) => case.fmt(f),
-            Self::Trial(name, _) => write!(f, "--sweep ({name})"),
+            Self::Trial(name, _) => write!(f, "--sweep '{name}'"),
             Self::Restarts(times) => write!(f, "--restarts {times}"),
             Self::Settled(state) => write!(f, "--restarts 0 ({state:?})"),
         }
@@ -86,6 +86,10 @@ impl Bench {
                 if revert["colocatedDatabases"].is_array() {
                     self.settle(ClusterState::Unreplicated(3), None).await?;
                     self.patch_spec(json!({ "colocatedDatabases": null })).await?;
+                }
+                // The CRD lets this field be unset only once it is false.
+                if revert["allowAnonymous"] == false {
+                    self.patch_spec(json!({ "allowAnonymous": null })).await?;
                 }
             }
             Trial::Scenario(scenario) => self.run_scenario(*scenario).await?,
