@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use foldhash::fast::FixedState;
 use foldhash::{HashMap, HashMapExt as _, HashSet, HashSetExt as _};
 use ring::Point;
 use tokio::time::Instant;
@@ -110,7 +111,9 @@ impl Holder {
 /// The waiting requests and the claims of one worker. Its hash maps are never iterated over.
 pub(super) struct Scheduler<T> {
     /// The requests that have not started, for each client that is in `turns` or in a batch.
-    queues: HashMap<u64, VecDeque<Entry<T>>>,
+    /// Dropping them closes connections, whose order a simulation must be able to repeat. The
+    /// router assigns the IDs, so a fixed seed is safe.
+    queues: std::collections::HashMap<u64, VecDeque<Entry<T>>, FixedState>,
     /// The clients that are in no batch, the longest waiting first.
     turns: VecDeque<u64>,
     holders: HashMap<HolderId, Holder>,
@@ -121,7 +124,7 @@ pub(super) struct Scheduler<T> {
 impl<T> Scheduler<T> {
     pub(super) fn new() -> Self {
         Self {
-            queues: HashMap::new(),
+            queues: std::collections::HashMap::default(),
             turns: VecDeque::new(),
             holders: HashMap::new(),
             claims: HashMap::new(),
