@@ -168,6 +168,10 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     println!("{}, {:.0} s", totals.summary(), started.elapsed().as_secs_f64());
+    let coverage = &totals.sums.coverage;
+    for (situation, count) in coverage {
+        println!("{count:>8} {situation}");
+    }
     ensure!(
         totals.failures.is_empty(),
         "the simulation found {} violations",
@@ -181,13 +185,16 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
         totals.sums.pages > 0 || campaign.seeds < SHORT.seeds,
         "no page of a collection was checked; run a seed with --workload queues --trace to see why"
     );
-    for (situation, count) in &totals.sums.coverage {
-        println!("{count:>8} {situation}");
-        ensure!(
-            *count > 0 || !campaign.must_reach(situation),
-            "no seed reached {situation}; see testing/simulation/src/coverage.rs"
-        );
-    }
+    let missed: Vec<&str> = coverage
+        .iter()
+        .filter(|&(situation, &count)| count == 0 && campaign.must_reach(situation))
+        .map(|(situation, _)| situation.as_str())
+        .collect();
+    ensure!(
+        missed.is_empty(),
+        "no seed reached {}; see testing/simulation/src/coverage.rs",
+        missed.join(", ")
+    );
     Ok(())
 }
 
