@@ -69,7 +69,9 @@ impl Metrics {
         all.backup.register(registry);
         all.tls.register(registry);
         // Prometheus sees no increase in a counter that first appears with the value 1.
-        all.reconciles.get_or_create(&OutcomeLabels { outcome: "failed" }).inc_by(0);
+        for outcome in ["failed", "declined"] {
+            all.reconciles.get_or_create(&OutcomeLabels { outcome }).inc_by(0);
+        }
         Arc::new(all)
     }
 
@@ -170,6 +172,15 @@ mod tests {
         let line = "ringkv_operator_unreconciled_seconds{kvcluster=\"shop/demo\"} 300\n";
         assert!(metrics.text().unwrap().contains(line));
         assert!(metrics.readiness_error().unwrap().contains("shop/demo"));
+    }
+
+    #[test]
+    fn the_outcomes_that_have_alerts_start_at_zero() {
+        let text = Metrics::new().text().unwrap();
+        for outcome in ["failed", "declined"] {
+            let line = format!("ringkv_operator_reconciles_total{{outcome=\"{outcome}\"}} 0\n");
+            assert!(text.contains(&line), "{text}");
+        }
     }
 
     #[test]
