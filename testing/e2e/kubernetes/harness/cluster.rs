@@ -143,6 +143,16 @@ impl Cluster {
         })
     }
 
+    /// Waits until the cluster refuses to serve because its PVCs are empty. Returns the arguments
+    /// of the kubectl command that the status suggests for accepting the loss.
+    pub(crate) fn wait_data_lost(&self) -> anyhow::Result<String> {
+        let is_closed = |resource: &Value| has_reason(resource, "Available", "DataLost");
+        let closed = self.wait("the cluster reports the loss", SETTLE_TIMEOUT, is_closed)?;
+        let message = condition(&closed, "Available").and_then(|it| it["message"].as_str());
+        let advice = message.and_then(|it| it.split_once("run: kubectl "));
+        Ok(advice.with_context(|| format!("no command in {message:?}"))?.1.to_owned())
+    }
+
     /// Returns the owner of each range in the committed ring.
     pub(crate) fn owners(&self) -> anyhow::Result<RangeMap<String>> {
         let ring = self.get()?["status"]["ring"].to_string();

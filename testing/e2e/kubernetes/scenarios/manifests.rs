@@ -1,11 +1,11 @@
 //! Shell. What administrators do with a cluster's manifests: copy them into another namespace, and
 //! hand `replicas` over to an autoscaler.
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::small;
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::{secrets, wait};
 
@@ -35,24 +35,14 @@ fn a_copy_in_another_namespace_starts_and_names_only_itself() -> anyhow::Result<
         let staging = Namespace::create(namespace.settings, "copy")?;
         create_all(&staging, &back_up_objects(&original)?)?;
         let copy = Cluster::apply(&staging, "demo", &spec)?;
-        accept_empty_start(&copy)?;
+        copy.kubectl.run(&Vec::from_iter(copy.wait_data_lost()?.split(' ')))?;
+        copy.wait_settled(1)?;
         copy.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
         require_host(&staging, "demo")?;
         require_host(namespace, "demo")?;
         ensure!(original.pod("demo-0")?["metadata"]["uid"] == pod, "the original was restarted");
         Ok(())
     })
-}
-
-/// Waits until a cluster on empty copies of PVCs refuses to serve, and runs the suggested command.
-fn accept_empty_start(cluster: &Cluster) -> anyhow::Result<()> {
-    let resource = cluster.wait("the empty PVCs are reported", SETTLE_TIMEOUT, |resource| {
-        condition(resource, "Available").is_some_and(|it| it["reason"] == "DataLost")
-    })?;
-    let message = condition(&resource, "Available").and_then(|it| it["message"].as_str());
-    let message = message.context("no message")?;
-    let (_, command) = message.split_once("run: kubectl ").context(message.to_owned())?;
-    cluster.kubectl.run(&command.split(' ').collect::<Vec<_>>()).map(drop)
 }
 
 /// Returns a cluster's objects as Velero would restore them.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::drain::node_of;
 use super::{replication, small};
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
 use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::{nodes, operator, wait};
 
@@ -43,15 +43,12 @@ fn pvcs_without_their_contents_wait_for_consent() -> anyhow::Result<()> {
             "spec": { "accessModes": ["ReadWriteOnce"], "resources": resources },
         }))?;
         let cluster = Cluster::apply(namespace, "demo", &small(1))?;
-        let is_closed = |it: &Value| has_reason(it, "Available", "DataLost");
-        let closed = cluster.wait("the cluster reports the loss", SETTLE_TIMEOUT, is_closed)?;
+        let advice = cluster.wait_data_lost()?;
         let replies =
             wait::until("a router replies", SETTLE_TIMEOUT, || cluster.redis(&["GET a"]))?;
         ensure!(replies[0].starts_with("-LOADING"), "{replies:?}");
 
-        let message = condition(&closed, "Available").and_then(|it| it["message"].as_str());
-        let advice = message.and_then(|it| it.split_once("run: kubectl ")).context("no advice")?;
-        cluster.kubectl.run(&Vec::from_iter(advice.1.split(' ')))?;
+        cluster.kubectl.run(&Vec::from_iter(advice.split(' ')))?;
         wait::until("the router serves clients", SETTLE_TIMEOUT, || {
             cluster.require_replies(&[("SET a 1", "OK")])
         })?;
