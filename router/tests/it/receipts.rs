@@ -4,6 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use resp::commands::Id;
+use router::PipelineOrder;
 use testkit::{TIMEOUT, until};
 
 use crate::proxy::Cut;
@@ -48,19 +49,24 @@ fn a_pipeline_continues_in_order_from_where_it_was_cut() {
 
 #[test]
 fn new_commands_wait_until_the_lost_ones_are_settled() {
-    let world = start(1);
-    let (shard, mut client, mut other) = (&world.shards[0], world.client(), world.client());
-    shard.hold_only(|spec| spec.id == Id::RingkvSettle);
-    shard.cut_at("APPEND a 1", Cut::Unexecuted);
-    client.send_all(["APPEND a 1"]);
-    until("the router asks for receipts", || shard.state().held == 1);
-    client.send_all(["APPEND a 2"]);
-    for _ in 0..3 {
-        assert_eq!(other.call("GET a"), "nil");
+    for order in [PipelineOrder::Strict, PipelineOrder::PerKey] {
+        let world = World::start_with(1, |config| {
+            config.threads = 1;
+            config.options.pipeline_order = order;
+        });
+        let (shard, mut client, mut other) = (&world.shards[0], world.client(), world.client());
+        shard.hold_only(|spec| spec.id == Id::RingkvSettle);
+        shard.cut_at("APPEND a 1", Cut::Unexecuted);
+        client.send_all(["APPEND a 1"]);
+        until("the router asks for receipts", || shard.state().held == 1);
+        client.send_all(["APPEND a 2"]);
+        for _ in 0..3 {
+            assert_eq!(other.call("GET a"), "nil");
+        }
+        shard.hold(false);
+        client.expect(["1", "2"]);
+        assert_eq!(other.call("GET a"), "12");
     }
-    shard.hold(false);
-    client.expect(["1", "2"]);
-    assert_eq!(other.call("GET a"), "12");
 }
 
 #[test]
