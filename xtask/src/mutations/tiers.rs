@@ -410,8 +410,14 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
     ),
     (&[Bug::MarkSurvivesWrite], &[Unit("router", "a_read_never_sees_half_of_a_write")]),
-    (&[Bug::RunKeepsLaterReads], &[Unit("router", "behind_one_whose_key_has_changed")]),
-    (&[Bug::RunKeepsFlaggedRead], &[Unit("router", "in_a_pipeline_never_sees_half_of_a_write")]),
+    (
+        &[Bug::RunKeepsLaterReads],
+        &[Unit("router", "the_reads_behind_one_whose_key_has_changed_are_repeated")],
+    ),
+    (
+        &[Bug::RunKeepsFlaggedRead],
+        &[Unit("router", "a_read_across_shards_in_a_pipeline_never_sees_half_of_a_write")],
+    ),
     (&[Bug::CommandsPassLostWrite], &[Simulation("transactions", "Prefix")]),
     (&[Bug::RetryUnknownCommit], &[Model("transaction-faults", "AtMostOnce")]),
     (
