@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "KINDS", num_args = 0.., value_delimiter = ',')]
     #[arg(default_missing_values = ["binary", "charts", "cargo-install"])]
     check: Vec<check::Installation>,
-    /// Options for `cargo install`, such as --profile or an absolute --target-dir
+    /// Options for `cargo install`, such as --profile; a reused --target-dir keeps old libraries
     #[arg(last = true, requires = "check")]
     install_options: Vec<String>,
 }
