@@ -49,6 +49,7 @@ fn a_pipeline_continues_in_order_from_where_it_was_cut() {
 
 #[test]
 fn new_commands_wait_until_the_lost_ones_are_settled() {
+    // The strict order delays the second write anyway, so only the per-key order needs this wait.
     for order in [PipelineOrder::Strict, PipelineOrder::PerKey] {
         let world = World::start_with(1, |config| {
             config.threads = 1;
