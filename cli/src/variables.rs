@@ -37,9 +37,10 @@ const WITHOUT_VARIABLE: [(&str, &str); 7] = [
     ("router", "max-clients-bytes"),
 ];
 /// The variables that are read where they are needed, rather than turned into options.
-const OTHER_VARIABLES: [&str; 5] = [
+const OTHER_VARIABLES: [&str; 6] = [
     "RINGKV_INTERNAL_TLS_DIR",
     "RINGKV_METRICS_ADDRESS",
+    "RINGKV_PROTECT_LATEST",
     "RINGKV_REQUIRE_COLOCATION",
     "RINGKV_REQUIRE_NAMESPACE",
     invariant::VARIABLE,

@@ -34,6 +34,8 @@ const GUESSED_COMMANDS: [&str; 9] =
     ["check", "create", "delete", "info", "ls", "restore", "rm", "show", "status"];
 /// The variable in which the operator's pods get their own namespace.
 const NAMESPACE: &str = "RINGKV_REQUIRE_NAMESPACE";
+/// The variable that the operator sets for a backup that it starts by itself.
+const PROTECT_LATEST: &str = "RINGKV_PROTECT_LATEST";
 
 /// Back up a running cluster to a directory or to object storage
 #[derive(Debug, Args)]
@@ -244,12 +246,18 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
     let started = Instant::now();
     let storage = open_destination(args)?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
+    let mut protected = Vec::new();
+    if std::env::var_os(PROTECT_LATEST).is_some() {
+        let states = Box::pin(backup::existing_states(&storage));
+        protected = args.job.with_timeout(&storage, states).await?;
+    }
     let options = CreationOptions {
         key: args.key.read()?,
         retention: args.retention.into(),
         verify: !args.no_verify,
         max_pause: Duration::from_millis(args.max_pause_ms),
         namespace: std::env::var(NAMESPACE).ok(),
+        protected,
     };
     let progress = Progress::new();
     let mut creation = Creation::new(&storage, &options, &progress);

@@ -15,8 +15,8 @@ use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, MANIFEST};
 use crate::lineage::{check_namespace, stored};
 use crate::location::Location;
-use crate::manifest::Summary;
-use crate::policy::Retention;
+use crate::manifest::{Manifest, Summary};
+use crate::policy::{self, Listed, Retention, State};
 use crate::read::Backup;
 use crate::settings;
 use crate::storage::Storage;
@@ -39,6 +39,8 @@ pub struct CreationOptions {
     pub max_pause: Duration,
     /// The Kubernetes namespace in which the cluster must be.
     pub namespace: Option<String>,
+    /// Earlier states in the location. The backup fails instead of hiding their data from `latest`.
+    pub protected: Vec<Listed>,
 }
 
 /// A new, complete backup.
@@ -153,6 +155,7 @@ impl<'a> Creation<'a> {
             backup.manifest.cohorts = Some(census.cohorts(evictions));
         }
         catalog::check_files(self.storage, &backup.manifest).await?;
+        self.require_nothing_hidden(&backup.manifest)?;
         let (path, manifest) =
             (&backup.manifest.path, backup.manifest.encode(backup.cipher.as_deref())?);
         // A request to a bucket can take effect after it has failed or was cancelled. The chunks
@@ -163,5 +166,17 @@ impl<'a> Creation<'a> {
         self.storage.put(&path.file(MANIFEST), manifest.into()).await?;
         self.unfinished = None;
         Ok(())
+    }
+
+    fn require_nothing_hidden(&self, manifest: &Manifest) -> Result<(), Error> {
+        let new =
+            Listed { path: manifest.path.clone(), state: State::Complete(manifest.summary()) };
+        let Some(id) = policy::hidden_by(&new, &self.options.protected) else { return Ok(()) };
+        Err(Error::Selection(format!(
+            "a backup would replace {id} as the latest state in {}, but the cluster does not \
+             descend from that state, or lacks most of its keys; restore it, or choose another \
+             location; to back up anyway, run `kubectl ringkv backup`",
+            self.storage.location()
+        )))
     }
 }

@@ -21,6 +21,7 @@ mod policy;
 mod read;
 mod restore;
 mod settings;
+mod states;
 mod storage;
 
 pub use catalog::{Selector, list, prune};
@@ -38,6 +39,7 @@ pub use manifest::fuzz_manifest;
 pub use policy::{DEFAULT_HOLD_DAYS, Listed, Pruning, Retention, State};
 pub use read::verify;
 pub use restore::{RestoreOptions, Restored, has_nothing_to_restore, require_no_backup, restore};
+pub use states::existing_states;
 pub use storage::{Environment, Storage, StorageOptions};
 
 #[cfg(test)]

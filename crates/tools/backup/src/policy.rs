@@ -8,7 +8,7 @@ use std::fmt;
 
 use resp::redis::DATABASES;
 
-pub(crate) use self::latest::{during_import, latest, newest};
+pub(crate) use self::latest::{during_import, hidden_by, latest, newest};
 pub use self::retention::{Pruning, Retention};
 use crate::census::{Amount, Cohort};
 use crate::error::Defect;

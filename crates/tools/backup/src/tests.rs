@@ -68,15 +68,19 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
     draft(storage, day, key, 2).copy(read_page, None, &Progress::new()).await.unwrap()
 }
 
-async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
-    let retention = Retention::default();
-    let options = CreationOptions {
+fn creation_options(verify: bool) -> CreationOptions {
+    CreationOptions {
         key: None,
-        retention,
+        retention: Retention::default(),
         verify,
         max_pause: Duration::ZERO,
         namespace: None,
-    };
+        protected: Vec::new(),
+    }
+}
+
+async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
+    let options = creation_options(verify);
     Creation::new(backup.storage, &options, &Progress::new()).complete(backup, &[].into()).await
 }
 
@@ -84,6 +88,27 @@ async fn create(storage: &Storage, day: u64, key: Option<&Key>) -> BackupPath {
     let mut backup = copy(storage, day, key, b"value").await;
     complete(&mut backup, true).await.unwrap();
     backup.manifest.path
+}
+
+#[tokio::test]
+async fn a_backup_that_would_hide_a_protected_one_is_not_completed() {
+    let location = tempfile::tempdir().unwrap();
+    let storage = open(&location.path().join("new"));
+    assert_eq!(crate::existing_states(&storage).await.unwrap(), []);
+    let real = create(&storage, 1, None).await;
+    let protected = crate::existing_states(&storage).await.unwrap();
+    let (options, progress) =
+        (CreationOptions { protected, ..creation_options(true) }, Progress::new());
+    for (day, lineage, latest_day) in [(2, "another", 1), (3, "lineage", 3)] {
+        let mut backup = copy(&storage, day, None, b"value").await;
+        lineage.clone_into(&mut backup.manifest.lineage.as_mut().unwrap().id);
+        let mut creation = Creation::new(&storage, &options, &progress);
+        if let Err(error) = creation.complete(&mut backup, &[].into()).await {
+            assert!(error.to_string().contains(&format!("would replace {}", real.id)), "{error}");
+        }
+        let latest = catalog::select(&storage, Selector::Latest, &progress).await.unwrap();
+        assert_eq!(latest.id.unix_ms(), latest_day * DAY_MS);
+    }
 }
 
 fn file(location: &Path, backup: &BackupPath, name: &str) -> PathBuf {

@@ -117,6 +117,30 @@ pub(crate) fn during_import(newest: &Listed, states: &[Listed]) -> Doubt {
     Doubt::DuringImport(choices(newest.complete().into_iter().chain(whole)))
 }
 
+/// The newest of the `states` that has data, if the `new` backup would take its place as the latest
+/// without continuing it: `new` does not descend from it, or has lost most of its keys.
+pub(crate) fn hidden_by(new: &Listed, states: &[Listed]) -> Option<BackupId> {
+    let new = new.complete()?;
+    let mut others = Vec::from_iter(states.iter().filter_map(|it| Some((it, it.complete()?))));
+    // The cluster's archiver may have started a moment ago.
+    others.retain(|(_, it)| !(it.summary.is_uncounted && it.lineage() == new.lineage()));
+    // Until a cluster has a state of its own, its `latest` is that of another one.
+    if new.summary.keys > 0 || others.iter().any(|(_, it)| cluster(*it) == cluster(new)) {
+        others.retain(|(_, it)| cluster(*it) == cluster(new));
+    }
+    others.retain(|(_, it)| it.summary.keys > 0 || it.summary.is_uncounted);
+    let (listed, earlier) = others.into_iter().max_by_key(|(it, _)| it.path.id)?;
+    let descends = match check_descent(new, std::slice::from_ref(listed)) {
+        Ok(Descent::Direct | Descent::Recreated(_)) => true,
+        Ok(Descent::Restored { restored, passed }) => restored.backup > passed,
+        Err(_) => false,
+    };
+    let lacks_keys = new.summary.keys == 0
+        || new.summary.during_import
+        || Comparison::new(earlier, new, None).is_some_and(|it| it.is_sharp_drop_in_keys());
+    (!descends || lacks_keys).then_some(earlier.path.id)
+}
+
 /// The newest finished backup, if it accounts for all others.
 fn descendant(backups: &[Listed], now_ms: u64) -> Result<(&Listed, Descent), Doubt> {
     let newest = backups.iter().rfind(|it| it.state != State::Unfinished).ok_or(Doubt::NoBackup)?;

@@ -304,3 +304,48 @@ fn a_cluster_is_found_by_its_name_or_else_by_its_id() {
     states.push(backup(5, "c", unreadable()));
     assert_eq!(found(&states, "new", Some("n/z")), Some(5));
 }
+
+#[test]
+fn a_backup_hides_the_data_that_it_does_not_continue() {
+    let state = |day, name: &str, lineage: &str, keys: Option<u64>, source_day: Option<u64>| {
+        let source = source_day.map(|day| BackupId::new(day * DAY_MS, 0).unwrap());
+        let restored = source.map(|backup| Restoration { backup, at_ms: 8 * DAY_MS });
+        let summary = Summary {
+            cluster_name: Some(name.to_owned()),
+            lineage: Some(Lineage {
+                id: lineage.to_owned(),
+                parent: None,
+                restored,
+                repaired: vec![],
+            }),
+            keys: keys.unwrap_or(0),
+            is_uncounted: keys.is_none(),
+            ..Summary::default()
+        };
+        backup(day, lineage, State::Complete(summary))
+    };
+    let saved = |day, keys| state(day, "x", "old", Some(keys), None);
+    let point = |day, lineage| state(day, "x", lineage, None, None);
+    let new = |keys, source_day| state(9, "x", "new", Some(keys), source_day);
+    let foreign = state(1, "y", "other", Some(9), None);
+    for (states, new, hidden_day) in [
+        (vec![], new(0, None), None),
+        (vec![saved(1, 0)], new(0, None), None),
+        (vec![saved(1, 9)], saved(9, 5), None),
+        (vec![saved(1, 9)], saved(9, 4), Some(1)),
+        (vec![saved(1, 9), saved(2, 0)], saved(9, 0), Some(1)),
+        (vec![saved(1, 9)], new(0, None), Some(1)),
+        (vec![saved(1, 9)], new(99, None), Some(1)),
+        (vec![saved(1, 9), point(8, "new")], new(99, None), Some(1)),
+        (vec![point(8, "new")], new(0, None), None),
+        (vec![point(2, "old")], new(9, None), Some(2)),
+        (vec![saved(1, 9), point(2, "old")], new(9, Some(2)), None),
+        (vec![saved(1, 9), point(2, "old")], new(9, Some(1)), Some(2)),
+        (vec![saved(1, 9)], new(9, Some(3)), None),
+        (vec![foreign.clone()], new(0, None), Some(1)),
+        (vec![foreign], new(1, None), None),
+    ] {
+        let found = hidden_by(&new, &states).map(|id| id.unix_ms() / DAY_MS);
+        assert_eq!(found, hidden_day, "{new:?} after {states:?}");
+    }
+}
