@@ -280,6 +280,7 @@ backup:
   # In cron format, such as "0 3 * * *". The time zone defaults to Etc/UTC.
   schedule: ""
   timeZone: ""
+  # Suspends the schedule, and the backup that follows a change of the storage or the key.
   suspend: false
   # Also archive every write, so that any moment can be restored. suspend does not stop this.
   continuous: false

@@ -19,8 +19,10 @@ pub fn cluster(json: &[u8]) {
     let (spec, routers) = (&valid.spec, [10, 96, 0, 7].into());
     let built = || {
         let mut all = objects(&valid, &ObservedState::default(), 3, "ringkv-system");
-        all.extend(spec.backup.iter().map(|it| jobs::backup(&valid, it, routers)));
-        all.extend(spec.backup.iter().map(|it| jobs::archiver(&valid, it, routers, 0)));
+        let storage = &jobs::StorageVersion::default();
+        all.extend(spec.backup.iter().map(|it| jobs::backup(&valid, it, routers, Some(storage))));
+        all.extend(spec.backup.iter().map(|it| jobs::first_backup(&valid, it, routers, storage)));
+        all.extend(spec.backup.iter().map(|it| jobs::archiver(&valid, it, routers, storage)));
         all.extend(
             spec.restore
                 .iter()

@@ -29,7 +29,7 @@ use shard_api::health::Findings;
 pub(crate) use self::access::{ALLOW_ANONYMOUS, ObservedAccess};
 pub(crate) use self::jobs::{
     JobPod, JobState, LingeringPod, ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs,
-    SPEC_HASH, URL_OPTION, http_address,
+    SECRETS_HASH, SPEC_HASH, STORAGE_TAG, URL_OPTION, http_address,
 };
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
 pub(crate) use self::peers::{Activity, Peer};

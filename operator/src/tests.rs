@@ -86,6 +86,8 @@ pub(crate) fn job(state: JobState) -> ObservedJob {
         uid,
         cluster_id: Some(cluster_id),
         spec_hash: None,
+        secrets_hash: None,
+        storage_tag: None,
         routers: None,
         pod: None,
         lingering: None,

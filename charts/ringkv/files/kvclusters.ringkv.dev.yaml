@@ -3665,6 +3665,10 @@ spec:
                         format: date-time
                         nullable: true
                         type: string
+                      startTime:
+                        format: date-time
+                        nullable: true
+                        type: string
                     required:
                     - enabledTime
                     type: object
@@ -3711,6 +3715,22 @@ spec:
                     required:
                     - job
                     - time
+                    type: object
+                  storage:
+                    nullable: true
+                    properties:
+                      backupTime:
+                        format: date-time
+                        nullable: true
+                        type: string
+                      hash:
+                        type: string
+                      revision:
+                        format: int64
+                        type: integer
+                    required:
+                    - hash
+                    - revision
                     type: object
                 required:
                 - enabledTime
@@ -4453,7 +4473,9 @@ spec:
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   suspend:
                     default: false
-                    description: Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
+                    description: |-
+                      Suspends the schedule, and the backup that follows a change of the storage or the key.
+                      Backups still become overdue after `maxAgeSeconds`.
                     type: boolean
                   timeZone:
                     default: Etc/UTC
@@ -8184,6 +8206,13 @@ spec:
                         format: date-time
                         nullable: true
                         type: string
+                      startTime:
+                        description: >-
+                          Since when only archivers with the current `storage` have run. Earlier points
+                          do not count.
+                        format: date-time
+                        nullable: true
+                        type: string
                     required:
                     - enabledTime
                     type: object
@@ -8213,7 +8242,7 @@ spec:
                     - time
                     type: object
                   lastSuccess:
-                    description: The most recent backup that succeeded.
+                    description: The most recent backup that succeeded, even if it had earlier settings.
                     nullable: true
                     properties:
                       bytes:
@@ -8246,6 +8275,30 @@ spec:
                     required:
                     - job
                     - time
+                    type: object
+                  storage:
+                    description: >-
+                      The settings on which reading a backup depends, such as the location and the
+                      key.
+                    nullable: true
+                    properties:
+                      backupTime:
+                        description: When the most recent backup with this revision finished.
+                        format: date-time
+                        nullable: true
+                        type: string
+                      hash:
+                        description: A hash of the settings, including the contents of the encryption key.
+                        type: string
+                      revision:
+                        description: >-
+                          Starts at 1, and grows with every change of the settings, also back to earlier
+                          ones.
+                        format: int64
+                        type: integer
+                    required:
+                    - hash
+                    - revision
                     type: object
                 required:
                 - enabledTime

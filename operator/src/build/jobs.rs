@@ -1,6 +1,6 @@
 //! Pure. The CronJob that backs a cluster up, the Deployment that archives it, and the Jobs that
-//! look for its backups and restore it. All run the command line against the routers' HTTP port,
-//! and get neither the cluster token nor an API token.
+//! take its first backup, look for its backups and restore it. All run the command line against the
+//! routers' HTTP port, and get neither the cluster token nor an API token.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::pod::{self, HOSTNAME, MountedSecret, extend, non_empty};
 use super::{Manifest, labels, manifest, metadata, selector};
-use crate::observed::{ObservedJob, SPEC_HASH, URL_OPTION};
+use crate::observed::{ObservedJob, SECRETS_HASH, SPEC_HASH, STORAGE_TAG, URL_OPTION};
 use crate::validate::ValidCluster;
 
 /// The key of `encryptionKeySecret` that holds the encryption key.
@@ -25,8 +25,6 @@ pub(crate) const ENCRYPTION_KEY: &str = "key";
 /// The key of `caSecret` that holds the certificate.
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
 
-/// The annotation of the archiver's pod that changes with the storage's Secrets.
-const SECRETS_HASH: &str = "ringkv.dev/secrets-hash";
 /// The name of the volume of `volumeClaim`, and its directory in the root of the file system.
 const VOLUME: &str = "backups";
 /// The same for the volume in which a restore point is rebuilt.
@@ -43,10 +41,26 @@ const MAX_CHECK_RETRIES: u32 = 1;
 /// How long the archiver stays on a failed node. The default of 300 s can outlast the retained log.
 const NODE_FAILURE_SECONDS: u32 = 30;
 
-/// Builds the CronJob. `routers` is the cluster IP of their Service, which needs no DNS.
-pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -> Manifest {
-    let mut job = job_spec(cluster, Component::Backup, &backup.job, routers, retention(backup));
-    share_node(cluster, backup, Component::Archiver, &mut job["template"]["spec"]);
+/// The values of the annotations that tell with which storage an object was created.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StorageVersion {
+    /// The value of [`STORAGE_TAG`].
+    pub(crate) tag: String,
+    /// The value of [`SECRETS_HASH`].
+    pub(crate) secrets_hash: String,
+}
+
+/// Builds the CronJob. `routers` is the cluster IP of their Service, which needs no DNS. `storage`
+/// is unknown while a Secret cannot be read.
+pub(crate) fn backup(
+    cluster: &ValidCluster,
+    backup: &Backup,
+    routers: IpAddr,
+    storage: Option<&StorageVersion>,
+) -> Manifest {
+    let job = backup_spec(cluster, backup, routers, retention(backup));
+    let mut annotations = hash_annotation(&job.to_string());
+    annotations.extend(storage.map(|it| (STORAGE_TAG.to_owned(), it.tag.clone())));
     let spec = json!({
         // Without a schedule, the CronJob is only the template for backups on request.
         "schedule": backup.schedule.as_deref().unwrap_or("@yearly"),
@@ -59,7 +73,7 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
         "jobTemplate": {
             "metadata": {
                 "labels": job_labels(cluster, Component::Backup),
-                "annotations": hash_annotation(&job.to_string()),
+                "annotations": annotations,
             },
             "spec": job,
         },
@@ -68,13 +82,47 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
     manifest::<CronJob>(metadata, json!({ "spec": spec }))
 }
 
+/// Builds the Job that takes the first backup with new storage settings. Nobody has asked for that
+/// backup, so it prunes nothing, and fails instead of hiding other data from `latest`.
+pub(crate) fn first_backup(
+    cluster: &ValidCluster,
+    backup: &Backup,
+    routers: IpAddr,
+    storage: &StorageVersion,
+) -> Manifest {
+    let mut spec = backup_spec(cluster, backup, routers, Vec::new());
+    // An older image would reject an option.
+    let variable = json!({ "name": "RINGKV_PROTECT_LATEST", "value": "true" });
+    extend(&mut spec["template"]["spec"]["containers"][0]["env"], [variable]);
+    // A Job with another hash than the CronJob's counts as outdated.
+    let scheduled = backup_spec(cluster, backup, routers, retention(backup));
+    let mut annotations = hash_annotation(&scheduled.to_string());
+    annotations.insert(STORAGE_TAG.to_owned(), storage.tag.clone());
+    annotations.insert(SECRETS_HASH.to_owned(), storage.secrets_hash.clone());
+    let mut metadata = metadata(cluster, Component::Backup, cluster.names().first_backup());
+    metadata.labels = Some(job_labels(cluster, Component::Backup));
+    metadata.annotations = Some(annotations);
+    manifest::<Job>(metadata, json!({ "spec": spec }))
+}
+
+fn backup_spec(
+    cluster: &ValidCluster,
+    backup: &Backup,
+    routers: IpAddr,
+    options: Vec<String>,
+) -> Value {
+    let mut job = job_spec(cluster, Component::Backup, &backup.job, routers, options);
+    share_node(cluster, backup, Component::Archiver, &mut job["template"]["spec"]);
+    job
+}
+
 /// Builds the archiver's Deployment. The command reads the storage's Secrets only when it starts,
-/// so a new `secrets_hash` replaces the pod.
+/// so a new `storage` replaces the pod.
 pub(crate) fn archiver(
     cluster: &ValidCluster,
     backup: &Backup,
     routers: IpAddr,
-    secrets_hash: u128,
+    storage: &StorageVersion,
 ) -> Manifest {
     let component = Component::Archiver;
     // Without a schedule, the last backups would keep every later point forever.
@@ -84,7 +132,8 @@ pub(crate) fn archiver(
     let interval = backup.interval_seconds.map(|it| format!("--interval-seconds={it}"));
     let options = ["--follow".to_owned()].into_iter().chain(interval).chain(options);
     let mut template = command_template(cluster, component, &backup.job, routers, options);
-    template["metadata"]["annotations"][SECRETS_HASH] = json!(format!("{secrets_hash:032x}"));
+    template["metadata"]["annotations"][SECRETS_HASH] = json!(storage.secrets_hash);
+    template["metadata"]["annotations"][STORAGE_TAG] = json!(storage.tag);
     let pod = &mut template["spec"];
     pod["restartPolicy"] = json!("Always");
     share_node(cluster, backup, Component::Backup, pod);

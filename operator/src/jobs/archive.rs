@@ -69,6 +69,8 @@ pub(crate) struct Archive {
     pub(crate) is_observed: bool,
     /// The time of the newest restore point, in Unix seconds.
     pub(crate) newest: Option<i64>,
+    /// The storage tags of the archiver's pods.
+    pub(crate) storage_tags: Vec<Option<String>>,
     /// What is wrong with the archiver's pod.
     pub(crate) trouble: Option<String>,
 }
@@ -78,20 +80,33 @@ impl Archive {
         Self {
             is_observed: ring.shards.iter().any(|shard| shard.usage.is_some()),
             newest: ring.restorable_ms().map(|ms| (ms / 1_000).cast_signed()),
+            storage_tags: jobs.archiver.iter().flat_map(|it| it.storage_tags.clone()).collect(),
             trouble: jobs.archiver.as_ref().and_then(|it| it.trouble.clone()),
         }
     }
 
-    /// Adds the newest point to the previous record.
-    pub(super) fn record(&self, previous: Option<ArchiveStatus>, now: &Time) -> ArchiveStatus {
-        let first = ArchiveStatus { enabled_time: now.clone(), restorable_time: None };
-        let ArchiveStatus { enabled_time, restorable_time } = previous.unwrap_or(first);
-        let recorded = restorable_time.as_ref().map(|time| time.0.as_second());
-        let next = self.newest.filter(|newest| {
-            !self.is_fresh(now) || recorded.is_none_or(|it| (newest - it).abs() >= FRESH_AGE)
+    /// Adds the newest point to the previous record. `storage_tag` is the current one.
+    pub(super) fn record(
+        &self,
+        previous: Option<ArchiveStatus>,
+        storage_tag: Option<&str>,
+        now: &Time,
+    ) -> ArchiveStatus {
+        let first =
+            ArchiveStatus { enabled_time: now.clone(), start_time: None, restorable_time: None };
+        let mut record = previous.unwrap_or(first);
+        if self.storage_tags.iter().any(|tag| tag.as_deref() != storage_tag) {
+            (record.start_time, record.restorable_time) = (None, None);
+        } else if !self.storage_tags.is_empty() {
+            record.start_time.get_or_insert_with(|| now.clone());
+        }
+        let recorded = record.restorable_time.as_ref().map(|time| time.0.as_second());
+        let next = self.own_point(&record).filter(|newest| {
+            !self.is_fresh(&record, now)
+                || recorded.is_none_or(|it| (newest - it).abs() >= FRESH_AGE)
         });
         let next = next.and_then(|second| Timestamp::from_second(second).ok()).map(Time);
-        ArchiveStatus { enabled_time, restorable_time: next.or(restorable_time) }
+        ArchiveStatus { restorable_time: next.or(record.restorable_time), ..record }
     }
 
     /// The state of `BackedUp`, unless the archive is current.
@@ -102,10 +117,13 @@ impl Archive {
         now: &Time,
     ) -> Option<ConditionState> {
         let is_late = self.trouble.is_some() || due_at(record) <= now.0.as_second();
-        let is_behind = if self.is_observed { is_late && !self.is_fresh(now) } else { was_behind };
+        let is_behind =
+            if self.is_observed { is_late && !self.is_fresh(record, now) } else { was_behind };
         if !is_behind {
             let message = "waiting for the archiver's first restore point";
-            return awaits_point(record)
+            return record
+                .restorable_time
+                .is_none()
                 .then(|| ConditionState::no(reason::NO_BACKUP_YET, message));
         }
         let cause = self.trouble.as_deref().unwrap_or("see the log of the archiver's Deployment");
@@ -116,8 +134,15 @@ impl Archive {
         Some(ConditionState::no(reason::ARCHIVE_BEHIND, message))
     }
 
-    fn is_fresh(&self, now: &Time) -> bool {
-        self.newest.is_some_and(|newest| now.0.as_second() - newest <= FRESH_AGE)
+    /// The newest point, unless it may be that of an earlier archiver. Shards do not know where a
+    /// point is stored, and keep reporting it for hours.
+    fn own_point(&self, record: &ArchiveStatus) -> Option<i64> {
+        let start = record.start_time.as_ref()?.0.as_second();
+        self.newest.filter(|newest| *newest > start)
+    }
+
+    fn is_fresh(&self, record: &ArchiveStatus, now: &Time) -> bool {
+        self.own_point(record).is_some_and(|newest| now.0.as_second() - newest <= FRESH_AGE)
     }
 }
 
@@ -129,14 +154,8 @@ pub(crate) fn due_at(record: &ArchiveStatus) -> i64 {
 
 /// The time until the operator should look for a newer point.
 pub(crate) fn poll_in(record: &ArchiveStatus, now: &Time) -> Duration {
-    let is_starting = awaits_point(record) && now.0.as_second() < due_at(record);
+    let is_starting = record.restorable_time.is_none() && now.0.as_second() < due_at(record);
     if is_starting { FIRST_POINT_INTERVAL } else { POLL_INTERVAL }
-}
-
-/// Shards also report the last point of an archiver that was turned off hours ago.
-fn awaits_point(record: &ArchiveStatus) -> bool {
-    let earliest = record.enabled_time.0.as_second() - FRESH_AGE;
-    record.restorable_time.as_ref().is_none_or(|time| time.0.as_second() < earliest)
 }
 
 #[cfg(test)]
@@ -154,7 +173,8 @@ mod tests {
         case.cluster.spec.backup = serde_json::from_value(spec).unwrap();
         case.observed.routers_available = 1;
         let routers = Some([10, 96, 0, 7].into());
-        let archiver = Some(ObservedArchiver { uid: "1".to_owned(), routers, trouble: None });
+        let (uid, storage_tags) = ("1".to_owned(), Vec::new());
+        let archiver = Some(ObservedArchiver { uid, routers, storage_tags, trouble: None });
         let mut jobs = ObservedJobs { routers, archiver, ..ObservedJobs::default() };
         change(&mut case, &mut jobs);
         case.view(|view| (view.may_apply_archiver(&jobs), view.unwanted_archiver(&jobs).is_some()))

@@ -8,7 +8,7 @@ use crd::{ConditionType, JobSettings, KvClusterStatus, condition_reasons as reas
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ring::ClusterVersion;
 
-use super::restore::RestoreStep;
+use super::restore::JobStep;
 use crate::build::{Manifest, jobs};
 use crate::condition::ConditionState;
 use crate::observed::{JobState, ObservedJob, ObservedJobs};
@@ -38,9 +38,9 @@ impl ClusterView<'_> {
         jobs: &'a ObservedJobs,
         stored: &KvClusterStatus,
         now: &Time,
-    ) -> RestoreStep<'a> {
+    ) -> JobStep<'a> {
         if self.document.is_none() {
-            return RestoreStep::Wait;
+            return JobStep::Wait;
         }
         self.job_step(jobs.check.as_ref(), self.desired_check(jobs, stored), true, now)
     }

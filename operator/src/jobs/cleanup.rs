@@ -26,11 +26,12 @@ impl ClusterView<'_> {
         (is_unwanted || is_misdirected).then_some(&*cron_job.uid)
     }
 
-    /// Why this backup Job has to be deleted, if it does.
+    /// Why this backup Job has to be deleted, if it does. `storage_tag` is the current one.
     pub(crate) fn reason_to_abandon(
         &self,
         job: &ObservedJob,
         jobs: &ObservedJobs,
+        storage_tag: Option<&str>,
         now: &Time,
     ) -> Option<String> {
         let cannot_run = job.refusal.is_some() || job.pod.as_ref().is_some_and(|it| it.cannot_run);
@@ -39,6 +40,9 @@ impl ClusterView<'_> {
             None
         } else if jobs.is_misdirected(job) {
             Some("it did not have the address of this cluster's Service".to_owned())
+        } else if job.storage_tag.as_deref().zip(storage_tag).is_some_and(|(old, new)| old != new) {
+            // It would delay the backup that is needed, for hours if its storage is down.
+            Some("its storage settings have changed".to_owned())
         } else if cannot_run && is_outdated {
             Some("it could not start, and its settings have changed since".to_owned())
         } else {
@@ -100,7 +104,9 @@ mod tests {
     /// The first second at which this backup Job is abandoned.
     fn abandoned_at(case: &Case, job: &ObservedJob) -> Option<i64> {
         let jobs = scheduled("10.96.0.7");
-        case.view(|view| (0..999).find(|it| view.reason_to_abandon(job, &jobs, &at(*it)).is_some()))
+        case.view(|view| {
+            (0..999).find(|it| view.reason_to_abandon(job, &jobs, Some("2-b"), &at(*it)).is_some())
+        })
     }
 
     #[test]
@@ -139,6 +145,14 @@ mod tests {
             assert_eq!(abandoned_at(&case, &job), expected, "{job:?}");
             job.spec_hash = Some("new".to_owned());
             assert_eq!(abandoned_at(&case, &job), None, "{job:?}");
+        }
+    }
+
+    #[test]
+    fn new_storage_displaces_a_running_job() {
+        for (tag, expected) in [(Some("1-a"), Some(0)), (Some("2-b"), None), (None, None)] {
+            let job = ObservedJob { storage_tag: tag.map(str::to_owned), ..running(Some(on("a"))) };
+            assert_eq!(abandoned_at(&stable_cluster(1), &job), expected, "{tag:?}");
         }
     }
 

@@ -17,9 +17,9 @@ use crate::view::ClusterView;
 /// Advised only while the ring is restoring, which means that no client has been served.
 const START_OVER: &str = "delete the KvCluster and its PVCs";
 
-/// The next action on a restore, or on the check before it.
+/// The next action on a Job that the operator creates itself.
 #[derive(Debug, PartialEq)]
-pub(crate) enum RestoreStep<'a> {
+pub(crate) enum JobStep<'a> {
     Wait,
     Create(Box<Manifest>),
     /// Delete the Job with this UID, because it is outdated, stranded or no longer needed.
@@ -55,25 +55,25 @@ impl ClusterView<'_> {
         jobs: &'a ObservedJobs,
         stored: &KvClusterStatus,
         now: &Time,
-    ) -> RestoreStep<'a> {
+    ) -> JobStep<'a> {
         if let Some(job) = jobs.restore.as_ref().filter(|job| jobs.is_misdirected(job)) {
-            return RestoreStep::Delete(&job.uid);
+            return JobStep::Delete(&job.uid);
         }
-        let Some(document) = self.document else { return RestoreStep::Wait };
+        let Some(document) = self.document else { return JobStep::Wait };
         if self.is_starting_empty(stored) {
             // It is left over from an earlier cluster with the same ID.
             if let Some(job) = &jobs.restore {
-                return RestoreStep::Delete(&job.uid);
+                return JobStep::Delete(&job.uid);
             }
             let may_open = self.is_bootstrapped()
                 && !self.cluster.must_accept_empty_start()
                 && self.is_cleared(jobs, stored);
-            return if may_open { RestoreStep::Finish } else { RestoreStep::Wait };
+            return if may_open { JobStep::Finish } else { JobStep::Wait };
         }
         // The Job is deleted after the restore, so the status must have its result by then.
         if let Some(success) = self.success(jobs).filter(|_| self.is_restoring()) {
             let is_stored = stored.restore.as_ref().is_some_and(|it| it.time == success.time);
-            return if is_stored { RestoreStep::Finish } else { RestoreStep::Wait };
+            return if is_stored { JobStep::Finish } else { JobStep::Wait };
         }
         let restore = self.cluster.spec.restore.as_ref().filter(|_| self.is_restoring());
         let colocated = document.colocated_databases;
@@ -90,6 +90,14 @@ impl ClusterView<'_> {
         self.job_step(jobs.restore.as_ref(), desired, may_create, now)
     }
 
+    /// Whether a Job that starts now can reach all shards.
+    pub(super) fn is_serving(&self) -> bool {
+        self.is_bootstrapped()
+            && !self.observed.verdict.delays_restore()
+            && self.observed.routers_available > 0
+            && self.ring.shards.iter().all(|shard| shard.ready)
+    }
+
     /// Plans how to get from the `existing` Job to the `desired` one.
     pub(super) fn job_step<'a>(
         &self,
@@ -97,20 +105,16 @@ impl ClusterView<'_> {
         desired: Option<Manifest>,
         may_create: bool,
         now: &Time,
-    ) -> RestoreStep<'a> {
-        let is_serving = self.is_bootstrapped()
-            && !self.observed.verdict.delays_restore()
-            && self.observed.routers_available > 0
-            && self.ring.shards.iter().all(|shard| shard.ready);
+    ) -> JobStep<'a> {
         match (existing, desired) {
             (Some(job), Some(it))
                 if jobs::is_current(job, &it) && !self.is_restore_stranded(job, now) =>
             {
-                RestoreStep::Wait
+                JobStep::Wait
             }
-            (Some(job), _) => RestoreStep::Delete(&job.uid),
-            (None, Some(it)) if is_serving && may_create => RestoreStep::Create(Box::new(it)),
-            (None, _) => RestoreStep::Wait,
+            (Some(job), _) => JobStep::Delete(&job.uid),
+            (None, Some(it)) if self.is_serving() && may_create => JobStep::Create(Box::new(it)),
+            (None, _) => JobStep::Wait,
         }
     }
 

@@ -68,6 +68,7 @@ mod tests {
         let step = |jobs: &ObservedJobs, last_success| {
             let backup = Some(BackupStatus {
                 enabled_time: at(0),
+                storage: None,
                 last_success,
                 last_failure: None,
                 archive: None,

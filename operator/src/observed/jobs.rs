@@ -18,6 +18,13 @@ use super::pod_failure;
 /// The annotation on a Job that identifies the spec that it was created with.
 pub(crate) const SPEC_HASH: &str = "ringkv.dev/spec-hash";
 
+/// The annotation that changes with the contents of the storage's Secrets.
+pub(crate) const SECRETS_HASH: &str = "ringkv.dev/secrets-hash";
+
+/// The annotation on a backup Job and on the archiver's pod that identifies the revision of
+/// `status.backup.storage` that they were created with.
+pub(crate) const STORAGE_TAG: &str = "ringkv.dev/storage";
+
 /// The start of the argument that gives a Job the routers' address.
 pub(crate) const URL_OPTION: &str = "--url=http://";
 
@@ -48,6 +55,8 @@ pub(crate) struct ObservedArchiver {
     pub(crate) uid: String,
     /// The address that it connects to.
     pub(crate) routers: Option<IpAddr>,
+    /// The [`STORAGE_TAG`] of each of its pods that may still store a restore point.
+    pub(crate) storage_tags: Vec<Option<String>>,
     /// Why its pod cannot run, or has crashed repeatedly and recently.
     pub(crate) trouble: Option<String>,
 }
@@ -69,6 +78,10 @@ pub(crate) struct ObservedJob {
     pub(crate) cluster_id: Option<String>,
     /// The value of the [`SPEC_HASH`] annotation.
     pub(crate) spec_hash: Option<String>,
+    /// The value of the [`SECRETS_HASH`] annotation.
+    pub(crate) secrets_hash: Option<String>,
+    /// The value of the [`STORAGE_TAG`] annotation.
+    pub(crate) storage_tag: Option<String>,
     /// The address that it connects to.
     pub(crate) routers: Option<IpAddr>,
     /// The pod that it is waiting for. Even a Job that has failed waits for its pod to end.
@@ -140,10 +153,14 @@ impl ObservedArchiver {
         now: i64,
     ) -> Self {
         let name = Component::Archiver.as_str();
-        let mut pods = pods.filter(|pod| {
+        // A terminating pod stores a last point. On a dead node, it stays beyond its deadline.
+        let pods = Vec::from_iter(pods.filter(|pod| {
             pod.labels().get(COMPONENT_LABEL).is_some_and(|label| label == name)
-                && JobPod::of(pod).is_some_and(|it| it.deadline.is_none())
-        });
+                && JobPod::of(pod).is_some_and(|it| it.deadline.is_none_or(|end| now <= end))
+        }));
+        let storage_tags =
+            pods.iter().map(|it| it.annotations().get(STORAGE_TAG).cloned()).collect();
+        let mut pods = pods.into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
         let failure = pods.find_map(|pod| {
             let status = pod.status.as_ref()?;
             let failure = pod_failure(status)?;
@@ -166,6 +183,7 @@ impl ObservedArchiver {
         Self {
             uid: deployment.uid().unwrap_or_default(),
             routers: deployment.spec.as_ref().and_then(|spec| routers(&spec.template)),
+            storage_tags,
             trouble: failure.or(refusal),
         }
     }
@@ -202,6 +220,8 @@ impl ObservedJob {
             uid,
             cluster_id: job.labels().get(CLUSTER_ID_LABEL).cloned(),
             spec_hash: job.annotations().get(SPEC_HASH).cloned(),
+            secrets_hash: job.annotations().get(SECRETS_HASH).cloned(),
+            storage_tag: job.annotations().get(STORAGE_TAG).cloned(),
             routers: job.spec.as_ref().and_then(|spec| routers(&spec.template)),
             pod: pods.iter().find_map(|pod| JobPod::of(pod)),
             lingering: pods.last().and_then(|pod| LingeringPod::of(pod)),

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::config::Config;
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
+use crate::jobs::storage::Storage;
 use crate::kubernetes::apply::WrittenObjects;
 use crate::kubernetes::watches::{Cluster, Watched};
 use crate::metrics::Metrics;
@@ -64,6 +65,8 @@ pub(crate) struct ClusterMemory {
     pub(crate) last_valid: Option<ValidCluster>,
     /// Why the backup CronJob could not run as specified when it was last reconciled.
     pub(crate) backup_problem: Option<String>,
+    /// The storage settings of the backups, if the current reconcile has read them.
+    pub(crate) backup_storage: Option<Result<Storage, ReconcileError>>,
     /// The last backup Job that the operator deleted. It counts as a failure.
     pub(crate) abandoned_backup: Option<ObservedJob>,
     /// The number of consecutive failed reconciles.

@@ -1,13 +1,13 @@
-//! Shell. The step that maintains the backup CronJob, the archiver, the restore Job and the check
-//! before it. Its failures go into the conditions, and do not fail the reconcile.
+//! Shell. The step that maintains the backup CronJob, the first backup, the archiver, the restore
+//! Job and the check before it. Its failures go into the conditions, and do not fail the reconcile.
 
 use std::fmt::Debug;
 
-use crd::{Backup, ConditionType, FailedJob};
+use crd::{Backup, FailedJob};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Resource;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use rebalance::Coordinator;
@@ -19,8 +19,9 @@ use super::{BLOCKED_INTERVAL, Reconcile, Report, now};
 use crate::build::{Manifest, jobs};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
-use crate::jobs::restore::RestoreStep;
+use crate::jobs::restore::JobStep;
 use crate::jobs::sidecars::{SidecarStep, sidecar_step};
+use crate::jobs::storage::Storage;
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::refusals::failed_create;
 use crate::kubernetes::watches::api;
@@ -115,13 +116,15 @@ impl Reconcile<'_> {
         }
         let mut result = Ok(());
         let deleted = self.memory.abandoned_backup.as_ref().map(|job| job.uid.clone());
+        let storage = self.memory.backup_storage.as_ref().and_then(|it| it.as_ref().ok());
+        let tag = storage.map(|it| it.version(&self.stored_status()).tag);
         for job in &jobs.backups {
             // The cache may still have it.
             if deleted.as_ref() == Some(&job.uid) {
                 continue;
             }
             let time = now();
-            let Some(reason) = view.reason_to_abandon(job, jobs, &time) else {
+            let Some(reason) = view.reason_to_abandon(job, jobs, tag.as_deref(), &time) else {
                 result = result.and(require_pod("backup", job));
                 continue;
             };
@@ -136,7 +139,7 @@ impl Reconcile<'_> {
         result
     }
 
-    /// Maintains the CronJob and the archiver.
+    /// Maintains the CronJob, the archiver and the Job of the first backup.
     pub(super) async fn schedule_backups(
         &mut self,
         view: ClusterView<'_>,
@@ -150,22 +153,58 @@ impl Reconcile<'_> {
         if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
         }
-        let Some(backup) = &cluster.spec.backup else { return Ok(()) };
+        let Some(backup) = &cluster.spec.backup else {
+            return self.take_first_backup(view, jobs, None).await;
+        };
         check_backup(backup).map_err(ReconcileError::InvalidSpec)?;
+        let storage = self.read_storage(&cluster.namespace, backup).await;
+        self.memory.backup_storage = Some(storage.clone());
+        let version = storage.as_ref().ok().map(|it| it.version(&self.stored_status()));
         if let Some(routers) = jobs.routers.filter(|_| view.may_back_up()) {
-            // A resumed CronJob makes up for its last run at once, so the pods must be back.
-            let suspend = backup.suspend
-                || cluster.is_hibernated()
-                || self.stored_status().condition(ConditionType::Hibernated).is_some();
+            let suspend = view.is_schedule_suspended(&self.stored_status());
             let backup = Backup { suspend, ..backup.clone() };
-            self.apply_job(jobs::backup(cluster, &backup, routers)).await?;
+            self.apply_job(jobs::backup(cluster, &backup, routers, version.as_ref())).await?;
         }
+        let routers = jobs.routers.filter(|_| view.may_apply_archiver(jobs));
+        if let Some((routers, version)) = routers.zip(version) {
+            self.apply_job(jobs::archiver(cluster, backup, routers, &version)).await?;
+        }
+        self.take_first_backup(view, jobs, storage.as_ref().ok()).await?;
+        storage.map(drop)
+    }
+
+    /// Reads the Secrets and the claim that `backup` names. They are not watched.
+    pub(super) async fn read_storage(
+        &self,
+        namespace: &str,
+        Backup { job, .. }: &Backup,
+    ) -> Result<Storage, ReconcileError> {
         let client = &self.context.client;
-        let secrets = credentials::require_for_job(client, cluster, "backup", &backup.job).await?;
-        if let Some(routers) = jobs.routers.filter(|_| view.may_apply_archiver(jobs)) {
-            self.apply_job(jobs::archiver(cluster, backup, routers, secrets)).await?;
+        let secrets = credentials::require_for_job(client, namespace, "backup", job).await?;
+        let mut claim_uid = None;
+        if let Some(name) = &job.volume_claim {
+            let claims = api::<PersistentVolumeClaim>(client, Some(namespace));
+            let claim = claims.get_metadata_opt(name).await;
+            let claim = claim.map_err(ReconcileError::context(format!("read PVC {name}")))?;
+            claim_uid = claim.and_then(|it| it.metadata.uid);
         }
-        Ok(())
+        Ok(Storage::of(job, &secrets, claim_uid.as_deref()))
+    }
+
+    async fn take_first_backup(
+        &mut self,
+        view: ClusterView<'_>,
+        jobs: &ObservedJobs,
+        storage: Option<&Storage>,
+    ) -> Result<(), ReconcileError> {
+        match view.first_backup_step(jobs, storage, &self.stored_status(), &now()) {
+            JobStep::Create(job) => self.apply_job(*job).await,
+            JobStep::Delete(uid) => {
+                let name = view.cluster.names().first_backup();
+                self.delete::<Job>(&view.cluster.namespace, &name, uid).await
+            }
+            JobStep::Wait | JobStep::Finish => Ok(()),
+        }
     }
 
     async fn restore(
@@ -177,28 +216,28 @@ impl Reconcile<'_> {
         let cluster = view.cluster;
         let step = view.restore_step(jobs, &self.stored_status(), &now());
         match &step {
-            RestoreStep::Finish => coordinator.finish_restore(),
-            RestoreStep::Delete(uid) => {
+            JobStep::Finish => coordinator.finish_restore(),
+            JobStep::Delete(uid) => {
                 self.delete::<Job>(&cluster.namespace, &cluster.names().restore(), uid).await?;
             }
-            RestoreStep::Wait => {
+            JobStep::Wait => {
                 let pods = jobs.restore.as_ref().map(|job| job.obsolete_pods.as_slice());
                 for (name, uid) in pods.unwrap_or_default() {
                     self.delete::<Pod>(&cluster.namespace, name, uid).await?;
                 }
             }
-            RestoreStep::Create(_) => {}
+            JobStep::Create(_) => {}
         }
         let Some(restore) = cluster.spec.restore.as_ref().filter(|_| view.is_restoring()) else {
             return Ok(());
         };
         check_job("restore", &restore.job).map_err(ReconcileError::InvalidSpec)?;
-        credentials::require_for_job(&self.context.client, cluster, "restore", &restore.job)
-            .await?;
+        let client = &self.context.client;
+        credentials::require_for_job(client, &cluster.namespace, "restore", &restore.job).await?;
         match step {
-            RestoreStep::Create(job) => self.apply_job(*job).await,
-            RestoreStep::Wait => jobs.restore.iter().try_for_each(|it| require_pod("restore", it)),
-            RestoreStep::Delete(_) | RestoreStep::Finish => Ok(()),
+            JobStep::Create(job) => self.apply_job(*job).await,
+            JobStep::Wait => jobs.restore.iter().try_for_each(|it| require_pod("restore", it)),
+            JobStep::Delete(_) | JobStep::Finish => Ok(()),
         }
     }
 
@@ -210,16 +249,17 @@ impl Reconcile<'_> {
     ) -> Result<(), ReconcileError> {
         let (cluster, stored) = (view.cluster, self.stored_status());
         let step = view.check_step(jobs, &stored, &now());
-        if let RestoreStep::Delete(uid) = step {
+        if let JobStep::Delete(uid) = step {
             self.delete::<Job>(&cluster.namespace, &jobs::check_name(cluster.names()), uid).await?;
         }
         let Some(storage) = view.storage_to_check(&stored) else { return Ok(()) };
         check_job("backup", storage).map_err(ReconcileError::InvalidSpec)?;
-        credentials::require_for_job(&self.context.client, cluster, "backup", storage).await?;
+        let client = &self.context.client;
+        credentials::require_for_job(client, &cluster.namespace, "backup", storage).await?;
         match step {
-            RestoreStep::Create(job) => self.apply_job(*job).await,
-            RestoreStep::Wait => jobs.check.iter().try_for_each(|it| require_pod("backup", it)),
-            RestoreStep::Delete(_) | RestoreStep::Finish => Ok(()),
+            JobStep::Create(job) => self.apply_job(*job).await,
+            JobStep::Wait => jobs.check.iter().try_for_each(|it| require_pod("backup", it)),
+            JobStep::Delete(_) | JobStep::Finish => Ok(()),
         }
     }
 

@@ -17,13 +17,14 @@ use shard_api::LeaderChangeCause;
 use super::act::Outcome;
 use super::context::{name_of, revision_of};
 use super::decide::Decisions;
-use super::{BLOCKED_INTERVAL, POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
+use super::{BLOCKED_INTERVAL, POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now, within};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::events;
 use crate::hibernation::{is_stopped, with_transition};
 use crate::jobs::archive::{Archive, poll_in};
-use crate::jobs::backup::{Backups, due_in, with_backups};
+use crate::jobs::backup::{Backups, due_in, with_backups, with_sleeping_backups};
+use crate::jobs::storage::Storage;
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
 use crate::status::{rebalance_status, without_announcements};
@@ -35,6 +36,9 @@ const REFUSAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The delay before the next check of the volumes' usage, which triggers no reconcile.
 const USAGE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Leaves time to write the status of a reconcile that has timed out on the same requests.
+const MAX_STORAGE_READ: Duration = Duration::from_secs(10);
 
 /// The status fields that are written only by compare-and-swap.
 const SWAPPED_FIELDS: [&str; 2] = ["operatorNamespace", "ring"];
@@ -141,7 +145,8 @@ impl Reconcile<'_> {
             Some(error) => error.apply_to_status(&status, &before, generation, &now()),
             None => status,
         };
-        let (next, due_in) = self.report_backups(next, &before);
+        let storage = Box::pin(self.backup_storage()).await;
+        let (next, due_in) = self.report_backups(next, storage.as_ref(), &before);
         let (next, check_in) = self.report_security(next, &before);
         let resource = self.object.0.as_ref().ok();
         let live_version =
@@ -177,20 +182,38 @@ impl Reconcile<'_> {
         }
     }
 
+    /// The storage settings of `spec.backup`. A reconcile that ends early has not read them.
+    async fn backup_storage(&mut self) -> Option<Result<Storage, ReconcileError>> {
+        if let Some(storage) = self.memory.backup_storage.take() {
+            return Some(storage);
+        }
+        let backup = self.object.0.as_ref().ok()?.spec.backup.as_ref()?;
+        let namespace = name_of(self.object).namespace;
+        Some(within(MAX_STORAGE_READ, self.read_storage(&namespace, backup)).await)
+    }
+
     /// Adds the backups to the status and the metrics, and returns when to check them again. The
     /// CronJob also runs while the cluster is paused or a reconcile fails, and so does this.
     fn report_backups(
         &self,
         status: KvClusterStatus,
+        storage: Option<&Result<Storage, ReconcileError>>,
         before: &KvClusterStatus,
     ) -> (KvClusterStatus, Option<Duration>) {
         let Ok(resource) = &self.object.0 else { return (status, None) };
         let (cluster, spec) = (name_of(self.object), resource.spec.backup.as_ref());
-        // No backup is due while nothing can be written.
+        // No event tells of a new key in a Secret.
+        let check_in = spec.map(|_| BLOCKED_INTERVAL);
+        let unreadable = storage.and_then(|it| it.as_ref().err()).map(ToString::to_string);
+        let storage = storage.and_then(|it| it.as_ref().ok());
+        let (problem, now) = (self.memory.backup_problem.as_ref().or(unreadable.as_ref()), now());
+        let is_idle = resource.spec.paused || resource.spec.hibernated == Some(true);
+        let problem = problem.map(String::as_str);
+        let backups =
+            spec.map(|spec| Backups { spec, storage, is_idle, jobs: &[], problem, archive: None });
         if is_asleep(resource, &status) && is_stopped(before) {
             self.context.metrics.backup.forget(&cluster);
-            let backup = status.backup.map(|it| crd::BackupStatus { archive: None, ..it });
-            return (KvClusterStatus { backup, ..status }, None);
+            return (with_sleeping_backups(status, backups.as_ref(), before, &now), check_in);
         }
         let watched = &self.context.watched;
         let jobs = match spec {
@@ -204,17 +227,15 @@ impl Reconcile<'_> {
             }
             None => Vec::new(),
         };
-        let (problem, now) = (self.memory.backup_problem.as_deref(), now());
         let is_monitored = spec.is_some_and(|it| it.is_continuous()) && !resource.spec.paused;
         let archive = is_monitored.then(|| self.archive(&cluster, before)).flatten();
-        let backups =
-            spec.map(|spec| Backups { spec, jobs: &jobs, problem, archive: archive.as_ref() });
+        let backups = backups.map(|it| Backups { jobs: &jobs, archive: archive.as_ref(), ..it });
         let status = with_backups(status, backups.as_ref(), before, &now);
         self.context.metrics.backup.set(&cluster, spec, &status);
         let due_in = spec.zip(status.backup.as_ref()).and_then(|(spec, it)| due_in(spec, it, &now));
         let poll_in =
             status.backup.as_ref().and_then(|it| Some(poll_in(it.archive.as_ref()?, &now)));
-        (status, due_in.into_iter().chain(poll_in).min())
+        (status, [due_in, poll_in, check_in].into_iter().flatten().min())
     }
 
     /// Returns `None` during a restore, and until a coordinator first polls the shards.

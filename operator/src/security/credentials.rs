@@ -4,33 +4,31 @@ use crd::JobSettings;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
 use kube::api::Api;
-use serde_json::json;
 
 use crate::build::jobs::{CA_CERTIFICATE, ENCRYPTION_KEY};
 use crate::error::ReconcileError;
-use crate::validate::ValidCluster;
+use crate::jobs::storage::JobSecrets;
 
 /// Checks the Secrets that a Job needs. Without them its pod would wait, and not say why.
-/// Returns a hash of their contents, salted with their UIDs.
 pub(crate) async fn require_for_job(
     client: &Client,
-    cluster: &ValidCluster,
+    namespace: &str,
     section: &str,
     job: &JobSettings,
-) -> Result<u128, ReconcileError> {
-    let api = Api::namespaced(client.clone(), &cluster.namespace);
-    let mut contents = Vec::new();
-    for (field, name, key) in [
-        ("credentialsSecret", &job.credentials_secret, None),
-        ("encryptionKeySecret", &job.encryption_key_secret, Some(ENCRYPTION_KEY)),
-        ("caSecret", &job.ca_secret, Some(CA_CERTIFICATE)),
+) -> Result<JobSecrets, ReconcileError> {
+    let api = Api::namespaced(client.clone(), namespace);
+    let mut found = JobSecrets::default();
+    let JobSecrets { credentials, encryption_key, ca } = &mut found;
+    for (secret, field, name, key) in [
+        (credentials, "credentialsSecret", &job.credentials_secret, None),
+        (encryption_key, "encryptionKeySecret", &job.encryption_key_secret, Some(ENCRYPTION_KEY)),
+        (ca, "caSecret", &job.ca_secret, Some(CA_CERTIFICATE)),
     ] {
         if let Some(name) = name {
-            let secret = require(&api, &format!("{section}.{field}"), name, key).await?;
-            contents.push((secret.metadata.uid, secret.data));
+            *secret = Some(require(&api, &format!("{section}.{field}"), name, key).await?);
         }
     }
-    Ok(ring::Point::of(json!(contents).to_string().as_bytes()).0)
+    Ok(found)
 }
 
 /// Reads the Secret that this field of the spec names. It must have `key`, if one is given.

@@ -45,7 +45,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     let restore = json!({ "location": "/demo", "volumeClaim": "backups" });
     let backup = json!({
         "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly", "continuous": true,
-        "intervalSeconds": 10,
+        "intervalSeconds": 10, "suspend": true,
     });
     let auth = json!({ "existingSecret": "ours", "usersSecret": "ours", "allowRemoval": true });
     let eviction = json!({ "databases": [{ "database": 1, "policy": "allkeys-lru" }] });

@@ -28,7 +28,8 @@ pub struct Backup {
     #[schemars(length(max = 64))]
     #[x_kube(validation = Rule::from(rules::TIME_ZONE).optional_old_self(true))]
     pub time_zone: String,
-    /// Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
+    /// Suspends the schedule, and the backup that follows a change of the storage or the key.
+    /// Backups still become overdue after `maxAgeSeconds`.
     #[serde(default)]
     pub suspend: bool,
     /// Also archives every write, so that any moment can be restored. `suspend` does not stop this.
@@ -210,12 +211,26 @@ pub struct JobSettings {
 pub struct BackupStatus {
     /// When the operator first saw `spec.backup`. The first backup is due `maxAgeSeconds` later.
     pub enabled_time: Time,
-    /// The most recent backup that succeeded.
+    /// The settings on which reading a backup depends, such as the location and the key.
+    pub storage: Option<StorageStatus>,
+    /// The most recent backup that succeeded, even if it had earlier settings.
     pub last_success: Option<SucceededJob>,
     /// The most recent backup that failed, unless one has succeeded since.
     pub last_failure: Option<FailedJob>,
     /// The continuous backup. Absent while the cluster is paused, hibernated or being restored.
     pub archive: Option<ArchiveStatus>,
+}
+
+/// Identifies the settings on which reading a backup depends.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StorageStatus {
+    /// A hash of the settings, including the contents of the encryption key.
+    pub hash: String,
+    /// Starts at 1, and grows with every change of the settings, also back to earlier ones.
+    pub revision: i64,
+    /// When the most recent backup with this revision finished.
+    pub backup_time: Option<Time>,
 }
 
 /// How far a continuous backup has come.
@@ -224,6 +239,8 @@ pub struct BackupStatus {
 pub struct ArchiveStatus {
     /// Since when the operator has been expecting restore points.
     pub enabled_time: Time,
+    /// Since when only archivers with the current `storage` have run. Earlier points do not count.
+    pub start_time: Option<Time>,
     /// The time of the newest restore point. It is updated about once a minute.
     pub restorable_time: Option<Time>,
 }

@@ -25,7 +25,7 @@ mod tls;
 pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation};
 pub use backup::{
     ArchiveStatus, Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase,
-    SucceededJob,
+    StorageStatus, SucceededJob,
 };
 pub use cluster::{
     Auth, AutoBalance, ConnectionSecret, Durability, ImagePullPolicy, KvCluster, KvClusterSpec,

@@ -93,6 +93,12 @@ impl Names<'_> {
         format!("{}-backup", self.0)
     }
 
+    /// The name of the Job that takes the first backup with new storage settings.
+    #[must_use]
+    pub fn first_backup(self) -> String {
+        format!("{}-backup-first", self.0)
+    }
+
     /// The name of the Job that restores the cluster.
     #[must_use]
     pub fn restore(self) -> String {

@@ -408,9 +408,9 @@ pub mod condition_reasons {
     pub const MOVING: &str = "Moving";
     /// Not Rebalancing: no data is moving.
     pub const AT_REST: &str = "AtRest";
-    /// BackedUp: the most recent backup succeeded within `maxAgeSeconds`.
+    /// BackedUp: the most recent backup succeeded within `maxAgeSeconds`, with the current storage.
     pub const BACKUP_SUCCEEDED: &str = "BackupSucceeded";
-    /// Not BackedUp: the first backup or restore point is missing, but not overdue yet.
+    /// Not BackedUp: the current storage lacks a backup or restore point, which is not overdue yet.
     pub const NO_BACKUP_YET: &str = "NoBackupYet";
     /// Not BackedUp: the most recent backup failed. The message has its error.
     pub const BACKUP_FAILED: &str = "BackupFailed";

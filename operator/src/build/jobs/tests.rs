@@ -6,7 +6,8 @@ use crate::validate::tests::valid;
 
 fn cron_job(spec: &Value) -> Value {
     let cluster = valid(spec);
-    let built = backup(&cluster, cluster.spec.backup.as_ref().unwrap(), [10, 96, 0, 7].into());
+    let section = cluster.spec.backup.as_ref().unwrap();
+    let built = backup(&cluster, section, [10, 96, 0, 7].into(), None);
     let object = json!(built.object);
     assert_eq!(json!(serde_json::from_value::<CronJob>(object.clone()).unwrap()), object);
     object
@@ -147,7 +148,8 @@ fn the_colocation_of_the_backup_is_required_unless_the_spec_has_its_own() {
 fn archiver_template(spec: &Value, secrets_hash: u128) -> Value {
     let cluster = valid(spec);
     let section = cluster.spec.backup.as_ref().unwrap();
-    let object = json!(archiver(&cluster, section, [10, 96, 0, 7].into(), secrets_hash).object);
+    let storage = StorageVersion { tag: "1-a".to_owned(), secrets_hash: secrets_hash.to_string() };
+    let object = json!(archiver(&cluster, section, [10, 96, 0, 7].into(), &storage).object);
     assert_eq!(json!(serde_json::from_value::<Deployment>(object.clone()).unwrap()), object);
     object["spec"]["template"].clone()
 }
@@ -228,4 +230,24 @@ fn a_restore_without_a_location_reads_the_backups() {
         restore(&cluster, section, [10, 96, 0, 7].into(), DatabaseSet::EMPTY)
     };
     assert_eq!(job(&json!({})), job(&storage));
+}
+
+#[test]
+fn the_first_backup_is_a_scheduled_one_that_neither_prunes_nor_hides_data() {
+    let cluster = valid(&json!({ "backup": { "location": "/", "keepLast": 1, "keepDays": 1 } }));
+    let (section, routers) = (cluster.spec.backup.as_ref().unwrap(), [10, 96, 0, 7].into());
+    let storage = StorageVersion { tag: "1-a".to_owned(), secrets_hash: "b".to_owned() };
+    let first = json!(first_backup(&cluster, section, routers, &storage).object);
+    assert_eq!(json!(serde_json::from_value::<Job>(first.clone()).unwrap()), first);
+
+    let cron_job = json!(backup(&cluster, section, routers, Some(&storage)).object);
+    let mut expected = cron_job["spec"]["jobTemplate"].clone();
+    let container = &mut expected["spec"]["template"]["spec"]["containers"][0];
+    container["args"].as_array_mut().unwrap().retain(|it| !it.to_string().contains("--keep"));
+    extend(&mut container["env"], [json!({ "name": "RINGKV_PROTECT_LATEST", "value": "true" })]);
+    assert_eq!(first["spec"], expected["spec"]);
+    assert_eq!(first["metadata"]["labels"], expected["metadata"]["labels"]);
+    for key in [SPEC_HASH, STORAGE_TAG] {
+        assert_eq!(first["metadata"]["annotations"][key], expected["metadata"]["annotations"][key]);
+    }
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::events;
+use crate::jobs::storage::JobSecrets;
 use crate::tests::{at, failed_job, job, succeeded_job};
 
 /// A cluster whose backups are overdue after 100 s.
@@ -32,11 +33,32 @@ impl History {
         }
     }
 
-    /// Reconciles at this time, and checks how the condition starts.
+    fn storage(&self) -> Storage {
+        Storage::of(&self.spec.job, &JobSecrets::default(), None)
+    }
+
+    fn tag(&self) -> String {
+        self.storage().version(&self.status).tag
+    }
+
+    /// An archiver with the current storage, whose newest point is from this time.
+    fn archiver(&self, newest: Option<i64>) -> Archive {
+        Archive { is_observed: true, newest, storage_tags: vec![Some(self.tag())], trouble: None }
+    }
+
+    /// Reconciles at this time with Jobs of the current storage. Checks how the condition starts.
     #[track_caller]
     fn expect(&mut self, now: i64, jobs: &[ObservedJob], expected: &str) {
-        let archive = self.archive.as_ref();
-        let backups = Backups { spec: &self.spec, jobs, problem: self.problem, archive };
+        let tagged =
+            |job: &ObservedJob| ObservedJob { storage_tag: Some(self.tag()), ..job.clone() };
+        let backups = Backups {
+            spec: &self.spec,
+            storage: Some(&self.storage()),
+            is_idle: false,
+            jobs: &Vec::from_iter(jobs.iter().map(tagged)),
+            problem: self.problem,
+            archive: self.archive.as_ref(),
+        };
         let next = with_backups(self.status.clone(), Some(&backups), &self.status, &at(now));
         assert_eq!(with_backups(next.clone(), Some(&backups), &next, &at(now)), next);
         self.events.extend(
@@ -53,7 +75,7 @@ impl History {
     /// Reconciles with a recent backup and this restore point. Returns the point in the status.
     #[track_caller]
     fn expect_point(&mut self, now: i64, newest: Option<i64>, expected: &str) -> Option<i64> {
-        let healthy = Archive { is_observed: true, newest, trouble: None };
+        let healthy = self.archiver(newest);
         self.archive.get_or_insert(healthy).newest = newest;
         self.expect(now, &[succeeded_job(now, None)], expected);
         Some(self.status.backup.clone()?.archive?.restorable_time?.0.as_second())
@@ -150,23 +172,24 @@ fn the_newest_point_is_recorded_sparingly_until_the_archiver_stops() {
     history.expect(241, &[], "True");
     assert_eq!(json!(history.status.backup).get("archive"), Some(&json!(null)));
     history.expect_point(900, Some(60), "False NoBackupYet");
-    history.expect_point(1_080, Some(60), behind);
+    history.expect_point(1_080, Some(60), "False ArchiveBehind: there is no restore point yet");
 }
 
 #[test]
 fn a_crash_of_the_archiver_counts_at_once_and_until_the_next_point() {
     let mut history = History::new();
     let trouble = Some("denied".to_owned());
-    history.archive = Some(Archive { is_observed: true, newest: None, trouble });
+    history.archive = Some(Archive { trouble, ..history.archiver(None) });
     history.expect_point(0, None, "False ArchiveBehind: there is no restore point yet; denied");
     history.expect_point(20, Some(15), "True");
 }
 
 #[test]
 fn a_restart_of_the_operator_does_not_change_the_state_of_the_archive() {
-    for (newest, expected) in [(500, "True"), (0, "False ArchiveBehind")] {
+    for (newest, expected) in [(500, "True"), (1, "False ArchiveBehind")] {
         let mut history = History::new();
-        history.expect_point(0, Some(0), "True");
+        history.expect_point(0, None, "False NoBackupYet");
+        history.expect_point(1, Some(1), "True");
         history.expect_point(500, Some(newest), expected);
         history.archive.as_mut().unwrap().is_observed = false;
         history.expect_point(900, None, expected);
@@ -182,7 +205,48 @@ fn without_a_schedule_only_the_archive_decides() {
         (1_000, Some(999), "True BackupSucceeded"),
         (2_000, Some(999), "False ArchiveBehind"),
     ] {
-        history.archive = Some(Archive { is_observed: true, newest, trouble: None });
+        history.archive = Some(history.archiver(newest));
         history.expect(now, &[], expected);
+    }
+}
+
+#[test]
+fn after_a_change_only_the_points_of_the_new_archiver_count() {
+    for schedule in [None, Some("@daily".to_owned())] {
+        let mut history = History::new();
+        history.spec.schedule = schedule;
+        history.expect_point(0, None, "False NoBackupYet");
+        history.expect_point(10, Some(9), "True");
+        let old = Some(history.tag());
+        history.spec.job.location = "/new".to_owned();
+        let new = Some(history.tag());
+        for (now, tags, newest, expected) in [
+            (20, vec![old.clone()], 19, "False NoBackupYet"),
+            (30, vec![old, new.clone()], 29, "False NoBackupYet"),
+            (40, vec![new.clone()], 39, "False NoBackupYet"),
+            (50, vec![new.clone()], 40, "False NoBackupYet"),
+            (200, vec![new.clone()], 40, "False ArchiveBehind: there is no restore point yet"),
+            (210, vec![new], 209, "True"),
+            // The operator of release 0.6.0 has replaced the archiver.
+            (220, vec![None], 219, "False"),
+        ] {
+            history.archive.as_mut().unwrap().storage_tags = tags;
+            let point = history.expect_point(now, Some(newest), expected);
+            assert_eq!(point, (expected == "True").then_some(newest));
+        }
+    }
+}
+
+#[test]
+fn a_hibernated_cluster_stays_backed_up_until_its_storage_changes() {
+    let mut history = History::new();
+    history.expect(1, &[succeeded_job(1, None)], "True");
+    for (location, expected) in [("/", "True"), ("/new", "False")] {
+        history.spec.job.location = location.to_owned();
+        let (spec, storage, before) = (&history.spec, Some(&history.storage()), &history.status);
+        let backups =
+            Backups { spec, storage, is_idle: true, jobs: &[], problem: None, archive: None };
+        let status = with_sleeping_backups(before.clone(), Some(&backups), before, &at(999));
+        assert_eq!(status.condition(BackedUp).unwrap().status, expected);
     }
 }

@@ -21,7 +21,7 @@ fn restoring() -> (Case, ObservedJobs) {
     (case, ObservedJobs { routers: Some([10, 96, 0, 7].into()), ..ObservedJobs::default() })
 }
 
-fn step<'a>(case: &Case, jobs: &'a ObservedJobs) -> RestoreStep<'a> {
+fn step<'a>(case: &Case, jobs: &'a ObservedJobs) -> JobStep<'a> {
     case.view(|view| view.restore_step(jobs, &KvClusterStatus::default(), &at(1_000)))
 }
 
@@ -56,9 +56,9 @@ fn assert_condition(status: &KvClusterStatus, of: ConditionType, expected: &str)
 #[test]
 fn a_migration_comes_before_the_restore() {
     let (mut case, jobs) = restoring();
-    assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
+    assert!(matches!(step(&case, &jobs), JobStep::Create(_)));
     case.observed.verdict = crate::verdict::Verdict::Migrating;
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
 }
 
 #[test]
@@ -78,14 +78,14 @@ fn a_cluster_is_neither_ready_nor_backed_up_until_its_job_has_succeeded() {
     }
 
     jobs.restore = Some(succeeded_job(1, Some("b1")));
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait, "the result is not stored yet");
+    assert_eq!(step(&case, &jobs), JobStep::Wait, "the result is not stored yet");
     let stored = status(&case, &jobs);
-    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored, &at(1))), RestoreStep::Finish);
+    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored, &at(1))), JobStep::Finish);
 
     case.document.as_mut().unwrap().restoring = false;
-    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+    assert_eq!(step(&case, &jobs), JobStep::Delete("1"));
     jobs.restore = None;
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     let status = next_status(&case, &jobs, None, &stored);
     assert_condition(&status, Restored, "True RestoreSucceeded: restored backup b1");
     assert_condition(&status, Ready, "True");
@@ -97,26 +97,26 @@ fn a_cluster_is_neither_ready_nor_backed_up_until_its_job_has_succeeded() {
 #[test]
 fn the_job_starts_once_the_cluster_can_take_writes() {
     let (mut case, jobs) = restoring();
-    assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
+    assert!(matches!(step(&case, &jobs), JobStep::Create(_)));
     case.shard_status("demo-1").ready = false;
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     assert_condition(&status(&case, &jobs), Available, "False ServersUnavailable");
     (case.shard_status("demo-1").ready, case.observed.routers_available) = (true, 0);
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
 }
 
 #[test]
 fn a_failed_job_stays_until_the_spec_changes() {
     let (mut case, mut jobs) = restoring();
-    let RestoreStep::Create(created) = step(&case, &jobs) else { panic!("no Job") };
+    let JobStep::Create(created) = step(&case, &jobs) else { panic!("no Job") };
     let spec_hash = created.object.annotations().get(SPEC_HASH).cloned();
     jobs.restore = Some(ObservedJob { spec_hash, ..failed_job(1, "wrong key") });
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     let message = "RestoreFailed: Job demo-restore failed: wrong key. To try again";
     assert_condition(&status(&case, &jobs), Stalled, &format!("True {message}"));
     assert_condition(&status(&case, &jobs), Restored, &format!("False {message}"));
     case.cluster.spec.restore.as_mut().unwrap().id = "another".to_owned();
-    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+    assert_eq!(step(&case, &jobs), JobStep::Delete("1"));
 }
 
 #[test]
@@ -133,14 +133,11 @@ fn neither_removing_the_section_nor_an_earlier_job_ends_a_restore() {
     let stored =
         status(&case, &ObservedJobs { restore: Some(succeeded_job(1, None)), ..jobs.clone() });
     jobs.restore = Some(ObservedJob { cluster_id: Some("8".repeat(32)), ..succeeded_job(1, None) });
-    assert_eq!(
-        case.view(|view| view.restore_step(&jobs, &stored, &at(1))),
-        RestoreStep::Delete("1")
-    );
+    assert_eq!(case.view(|view| view.restore_step(&jobs, &stored, &at(1))), JobStep::Delete("1"));
     assert_eq!(next_status(&case, &jobs, None, &stored).restore, None);
 
     (case.cluster.spec.restore, jobs.restore) = (None, None);
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     assert_condition(&status(&case, &jobs), Ready, "False RestoreFailed: the volumes hold");
 }
 
@@ -148,7 +145,7 @@ fn neither_removing_the_section_nor_an_earlier_job_ends_a_restore() {
 fn an_existing_cluster_is_never_restored() {
     let (mut case, jobs) = restoring();
     case.document.as_mut().unwrap().restoring = false;
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     let ignored = status(&case, &jobs);
     assert_condition(&ignored, Restored, "False RestoreIgnored");
     assert!(!ignored.condition(Restored).unwrap().message.contains("delete"));
@@ -159,7 +156,7 @@ fn an_existing_cluster_is_never_restored() {
 
 /// The Job that the next step creates.
 fn created(case: &Case, jobs: &ObservedJobs) -> ObservedJob {
-    let RestoreStep::Create(created) = step(case, jobs) else { panic!("no Job") };
+    let JobStep::Create(created) = step(case, jobs) else { panic!("no Job") };
     let spec_hash = created.object.annotations().get(SPEC_HASH).cloned();
     ObservedJob { spec_hash, ..job(JobState::Running { trouble: None }) }
 }
@@ -168,7 +165,7 @@ fn created(case: &Case, jobs: &ObservedJobs) -> ObservedJob {
 fn a_job_whose_pod_never_ends_is_replaced() {
     let (case, mut jobs) = restoring();
     let job = created(&case, &jobs);
-    for (deadline, expected) in [(None, RestoreStep::Wait), (Some(1), RestoreStep::Delete("1"))] {
+    for (deadline, expected) in [(None, JobStep::Wait), (Some(1), JobStep::Delete("1"))] {
         let pod = JobPod { node_name: Some("dead".to_owned()), deadline, ..JobPod::default() };
         jobs.restore = Some(ObservedJob { pod: Some(pod), ..job.clone() });
         assert_eq!(step(&case, &jobs), expected);
@@ -181,7 +178,7 @@ fn a_copied_job_that_reached_the_original_cluster_does_not_end_a_restore() {
     let routers = Some([10, 96, 0, 8].into());
     jobs.restore = Some(ObservedJob { routers, ..succeeded_job(1, Some("b1")) });
     assert_eq!(status(&case, &jobs).restore, None);
-    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+    assert_eq!(step(&case, &jobs), JobStep::Delete("1"));
 }
 
 #[test]
@@ -208,13 +205,13 @@ fn the_databases_of_the_backup_are_colocated_unless_the_spec_disagrees() {
 
     case.cluster.spec.colocated_databases = None;
     assert_eq!(case.view(|view| view.desired_colocation(&jobs)), Some(queue));
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     let document = case.document.as_mut().unwrap();
     document.colocated_databases = queue;
     document.closed_databases = queue;
-    assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
+    assert_eq!(step(&case, &jobs), JobStep::Delete("1"));
     jobs.restore = None;
-    assert_eq!(step(&case, &jobs), RestoreStep::Wait);
+    assert_eq!(step(&case, &jobs), JobStep::Wait);
     case.document.as_mut().unwrap().closed_databases = DatabaseSet::EMPTY;
-    assert!(matches!(step(&case, &jobs), RestoreStep::Create(_)));
+    assert!(matches!(step(&case, &jobs), JobStep::Create(_)));
 }

@@ -171,3 +171,19 @@ fn a_result_may_have_warnings_or_ask_for_colocation() {
     let JobState::Succeeded(success) = job.state else { panic!() };
     assert_eq!(success.warning.as_deref(), Some("a; b"));
 }
+
+#[test]
+fn a_terminating_archiver_may_store_points_until_its_deadline() {
+    let pods = [("old", Some("1970-01-01T00:00:30Z")), ("new", None)].map(|(tag, deadline)| {
+        let metadata = json!({
+            "labels": { COMPONENT_LABEL: "archiver" },
+            "annotations": { STORAGE_TAG: tag },
+            "deletionTimestamp": deadline,
+        });
+        serde_json::from_value::<Pod>(json!({ "metadata": metadata })).unwrap()
+    });
+    for (now, expected) in [(30, json!(["old", "new"])), (31, json!(["new"]))] {
+        let archiver = ObservedArchiver::of(&Deployment::default(), pods.iter(), now);
+        assert_eq!(json!(archiver.storage_tags), expected);
+    }
+}

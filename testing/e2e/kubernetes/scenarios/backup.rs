@@ -3,6 +3,7 @@
 
 mod continuous;
 mod jobs;
+mod storage;
 
 use std::collections::BTreeMap;
 

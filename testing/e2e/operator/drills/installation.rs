@@ -54,6 +54,7 @@ impl Installation {
         }
         this.bench.create(CLUSTER, &profile.spec()).await?;
         this.wait_healthy().await.inspect_err(|_| this.bench.diagnose())?;
+        this.wait_condition("BackedUp", "True", "").await?;
         // Drills must not find it among the cluster's objects.
         until("the check for earlier backups is gone", async || {
             ensure!(this.pods(&["restore"]).await?.is_empty(), "it still has a pod");
@@ -129,6 +130,14 @@ impl Installation {
 
     /// Takes a backup, and waits until the status reports it.
     pub(super) async fn back_up(&self) -> anyhow::Result<()> {
+        // The first backup of a recreated cluster could otherwise finish after this one.
+        until("the first backup has ended", async || {
+            let cluster = self.bench.resource().await?;
+            let found = condition(&cluster, "BackedUp");
+            ensure!(found.is_object() && found["reason"] != "NoBackupYet", "it is {found}");
+            Ok(())
+        })
+        .await?;
         // The status orders backups by their time, in whole seconds.
         let status = self.bench.resource().await?["status"].take();
         let last = text(&status["backup"]["lastSuccess"]["time"]).parse::<Timestamp>();

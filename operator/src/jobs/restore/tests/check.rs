@@ -33,11 +33,11 @@ impl NewCluster {
         &self.stored
     }
 
-    fn step(&self) -> RestoreStep<'_> {
+    fn step(&self) -> JobStep<'_> {
         self.case.view(|view| view.restore_step(&self.jobs, &self.stored, &at(1)))
     }
 
-    fn check_step(&self) -> RestoreStep<'_> {
+    fn check_step(&self) -> JobStep<'_> {
         self.case.view(|view| view.check_step(&self.jobs, &self.stored, &at(1)))
     }
 
@@ -45,8 +45,8 @@ impl NewCluster {
     fn run_check(&mut self, outcome: ObservedJob) {
         self.jobs.check = None;
         self.report();
-        assert_eq!(self.step(), RestoreStep::Wait);
-        let RestoreStep::Create(created) = self.check_step() else { panic!("no Job") };
+        assert_eq!(self.step(), JobStep::Wait);
+        let JobStep::Create(created) = self.check_step() else { panic!("no Job") };
         let location = &self.case.cluster.spec.backup.as_ref().unwrap().job.location;
         let text = json!(created.object).to_string();
         assert!(text.contains("--fail-if-exists") && text.contains(location), "{text}");
@@ -58,7 +58,7 @@ impl NewCluster {
     fn blocked() -> Self {
         let mut cluster = Self::new();
         cluster.run_check(failed_job(1, "it has backup b1"));
-        assert_eq!((cluster.step(), cluster.check_step()), (RestoreStep::Wait, RestoreStep::Wait));
+        assert_eq!((cluster.step(), cluster.check_step()), (JobStep::Wait, JobStep::Wait));
         cluster
     }
 
@@ -67,7 +67,7 @@ impl NewCluster {
     }
 
     fn open(&mut self) -> &KvClusterStatus {
-        assert_eq!(self.step(), RestoreStep::Finish);
+        assert_eq!(self.step(), JobStep::Finish);
         self.case.document.as_mut().unwrap().restoring = false;
         self.report()
     }
@@ -85,7 +85,7 @@ fn a_passed_check_opens_the_cluster_and_leaves_no_trace() {
     assert_condition(status, Restored, "absent");
     assert_condition(status, StartedEmpty, "absent");
     assert_eq!(status.restore, None);
-    assert_eq!(cluster.check_step(), RestoreStep::Delete("1"));
+    assert_eq!(cluster.check_step(), JobStep::Delete("1"));
 }
 
 #[test]
@@ -93,11 +93,11 @@ fn another_location_or_no_backup_unblocks_the_cluster() {
     let mut cluster = NewCluster::blocked();
     assert_condition(&cluster.stored, Ready, "False RestoreBlocked: spec.backup.location has data");
     cluster.case.cluster.spec.backup.as_mut().unwrap().job.location = "/other".to_owned();
-    assert_eq!(cluster.check_step(), RestoreStep::Delete("1"));
+    assert_eq!(cluster.check_step(), JobStep::Delete("1"));
     cluster.run_check(succeeded_job(1, None));
-    assert_eq!(cluster.step(), RestoreStep::Finish);
+    assert_eq!(cluster.step(), JobStep::Finish);
     cluster.case.cluster.spec.backup.as_mut().unwrap().job.location = "/new".to_owned();
-    assert_eq!(cluster.step(), RestoreStep::Wait, "another location has passed");
+    assert_eq!(cluster.step(), JobStep::Wait, "another location has passed");
     cluster.case.cluster.spec.backup = None;
     assert_condition(cluster.open(), Ready, "True");
 }
@@ -106,10 +106,10 @@ fn another_location_or_no_backup_unblocks_the_cluster() {
 fn a_restore_unblocks_the_cluster_and_cannot_be_taken_back() {
     let mut cluster = NewCluster::blocked();
     cluster.set_restore(json!({ "location": "/new/", "volumeClaim": "saved" }));
-    assert_eq!(cluster.step(), RestoreStep::Wait, "the status still says that the ring is empty");
+    assert_eq!(cluster.step(), JobStep::Wait, "the status still says that the ring is empty");
     cluster.report();
-    assert!(matches!(cluster.step(), RestoreStep::Create(_)));
-    assert_eq!(cluster.check_step(), RestoreStep::Delete("1"));
+    assert!(matches!(cluster.step(), JobStep::Create(_)));
+    assert_eq!(cluster.check_step(), JobStep::Delete("1"));
 
     cluster.set_restore(json!(null));
     cluster.jobs.check = None;
@@ -117,7 +117,7 @@ fn a_restore_unblocks_the_cluster_and_cannot_be_taken_back() {
     for stored in [cluster.stored.clone(), KvClusterStatus::default()] {
         cluster.stored = stored;
         assert_condition(cluster.report(), Ready, "False RestoreFailed: the volumes hold");
-        assert_eq!((cluster.step(), cluster.check_step()), (RestoreStep::Wait, RestoreStep::Wait));
+        assert_eq!((cluster.step(), cluster.check_step()), (JobStep::Wait, JobStep::Wait));
     }
 }
 
@@ -127,7 +127,7 @@ fn an_earlier_image_starts_without_the_check() {
     let (recorded, supported) = (ClusterVersion::V0_5, ClusterVersion::V0_5);
     cluster.case.ring.shard_versions = Some(rebalance::ShardVersions { recorded, supported });
     cluster.report();
-    assert_eq!((cluster.step(), cluster.check_step()), (RestoreStep::Finish, RestoreStep::Wait));
+    assert_eq!((cluster.step(), cluster.check_step()), (JobStep::Finish, JobStep::Wait));
 }
 
 #[test]
@@ -142,14 +142,14 @@ fn the_latest_state_of_another_location_waits_for_the_check() {
         cluster.set_restore(from_old(field, "latest"));
         cluster.run_check(failed_job(1, "it has backup b1"));
         assert_condition(&cluster.stored, Restored, "False RestoreBlocked: spec.backup.location");
-        assert_eq!(cluster.step(), RestoreStep::Wait);
+        assert_eq!(cluster.step(), JobStep::Wait);
     }
     cluster.set_restore(from_old("id", "b0"));
-    assert!(matches!(cluster.step(), RestoreStep::Create(_)));
+    assert!(matches!(cluster.step(), JobStep::Create(_)));
 
     cluster.set_restore(from_old("at", "latest"));
     cluster.run_check(succeeded_job(1, None));
-    assert!(matches!(cluster.step(), RestoreStep::Create(_)));
+    assert!(matches!(cluster.step(), JobStep::Create(_)));
     cluster.case.document.as_mut().unwrap().restoring = false;
     let warning = "False AsSpecified: spec.restore.location differs";
     assert_condition(cluster.report(), Degraded, warning);
@@ -161,7 +161,7 @@ fn empty_volumes_wait_for_the_annotation_or_a_restore() {
         let mut cluster = NewCluster::new();
         cluster.case.cluster.uid = ClusterId(8).to_string();
         assert_condition(cluster.report(), Stalled, "True DataLost: the PVCs");
-        assert_eq!((cluster.step(), cluster.check_step()), (RestoreStep::Wait, RestoreStep::Wait));
+        assert_eq!((cluster.step(), cluster.check_step()), (JobStep::Wait, JobStep::Wait));
         cluster
     };
     let mut cluster = on_empty_volumes();
@@ -184,5 +184,5 @@ fn empty_volumes_wait_for_the_annotation_or_a_restore() {
     let mut cluster = on_empty_volumes();
     cluster.set_restore(json!({ "location": "/new", "volumeClaim": "saved" }));
     assert_condition(cluster.report(), StartedEmpty, "absent");
-    assert!(matches!(cluster.step(), RestoreStep::Create(_)));
+    assert!(matches!(cluster.step(), JobStep::Create(_)));
 }

@@ -158,7 +158,7 @@ fn a_sidecar_holds_up_neither_a_failed_nor_a_successful_backup() -> anyhow::Resu
 }
 
 /// Creates the PVC `saved`, and returns the spec of a cluster that backs up to it on request.
-fn spec_with_backup_volume(namespace: &Namespace) -> anyhow::Result<Value> {
+pub(super) fn spec_with_backup_volume(namespace: &Namespace) -> anyhow::Result<Value> {
     let size = json!({ "requests": { "storage": "256Mi" } });
     namespace.kubectl.apply(&json!({
         "apiVersion": "v1",
@@ -184,7 +184,7 @@ pub(super) fn start_backup(cluster: &Cluster, job: &str) -> anyhow::Result<()> {
     cluster.kubectl.run(&["create", "job", job, "--from=cronjob/demo-backup"]).map(drop)
 }
 
-fn wait_reason(cluster: &Cluster, kind: &str, reason: &str) -> anyhow::Result<Value> {
+pub(super) fn wait_reason(cluster: &Cluster, kind: &str, reason: &str) -> anyhow::Result<Value> {
     let what = format!("{kind} has the reason {reason}");
     cluster.wait(&what, SETTLE_TIMEOUT, |it| has_reason(it, kind, reason))
 }
@@ -201,7 +201,7 @@ fn wait_blocked(cluster: &Cluster, remedy: &str) -> anyhow::Result<()> {
 }
 
 /// The router learns a little later than the status that the restore has ended.
-fn wait_replies(cluster: &Cluster, expected: &[(&str, &str)]) -> anyhow::Result<()> {
+pub(super) fn wait_replies(cluster: &Cluster, expected: &[(&str, &str)]) -> anyhow::Result<()> {
     wait::until("the router serves clients", SETTLE_TIMEOUT, || cluster.require_replies(expected))
 }
 

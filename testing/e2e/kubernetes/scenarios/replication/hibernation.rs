@@ -24,7 +24,7 @@ fn a_cluster_hibernates_during_a_rebalance_and_wakes_with_its_data() -> anyhow::
         spec["tls"] = json!({});
         spec["rebalance"] = json!({ "maxBytesPerSecond": 4_096 });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
-        // The cluster is not new and the schedule is not due, so the volume need not exist.
+        // The volume does not exist, and the Job that waits for it must not delay hibernation.
         let backup = json!({ "location": "/", "volumeClaim": "none", "schedule": "@yearly" });
         cluster.patch_spec(&json!({ "backup": backup }))?;
         cluster.wait_routers()?;
