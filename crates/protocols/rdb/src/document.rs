@@ -13,7 +13,7 @@ use crate::{cbor, skip};
 /// The name `ReJSON-RL` in 6 bits for each character, followed by 10 bits for the version.
 const TYPE_ID: u64 = 0x45e2_5238_df91_2c00;
 const VERSION_MASK: u64 = 0x3ff;
-/// The version that Redis 8.8 writes.
+/// The version that Redis 8.8 to 8.12 write.
 const CBOR_VERSION: u64 = 4;
 /// The last version that stores text. Redis 8.8 still reads it.
 const TEXT_VERSION: u64 = 3;

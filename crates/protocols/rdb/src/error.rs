@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::item::SkipReason;
+use crate::template::MAX_TEMPLATE_BYTES;
 
 const COPY_AGAIN: &str = "copy the file again, or save a new one";
 const USE_SERVER: &str = "load it into the server that wrote it, and import from that server";
@@ -35,9 +36,21 @@ pub enum ErrorKind {
     /// A type or opcode that is unknown, so that its length is unknown too.
     #[error("unknown RDB type {0}; unless the file is corrupt, {USE_SERVER}")]
     UnknownType(u8),
-    /// The file has hashes whose field names are stored apart from them.
-    #[error("the hash templates of Redis 8.10 cannot be read from a file; {USE_SERVER}")]
+    /// The field names that the file's hashes share take too much memory.
+    #[error("the hash templates are over the limit of {MAX_TEMPLATE_BYTES} bytes; {USE_SERVER}")]
     HashTemplates,
+    /// Valkey sent the file to a replica, with the writes that arrived meanwhile between its keys.
+    #[error(
+        "the file is from a replica's synchronization, and has commands that change its keys; run \
+         BGSAVE on the server and use the new file, or import from the running server"
+    )]
+    InlineCommands,
+    /// Valkey compressed the whole file with the named program, after a header of its own.
+    #[error(
+        "Valkey has compressed the file with {0}; decompress it first, with `tail -c +8 FILE | {0} \
+         -d > plain.rdb`"
+    )]
+    CompressedByValkey(&'static str),
     /// The file is compressed with the named program.
     #[error("the file is compressed with {0}; decompress it first, with `{0} -d`")]
     Compressed(&'static str),
@@ -53,7 +66,7 @@ pub enum ErrorKind {
     /// The file has no RDB header.
     #[error("this is not an RDB file; use the file that BGSAVE or `redis-cli --rdb` writes")]
     NotRdb,
-    /// Valkey saved the file while it held an incomplete copy of another node's slots.
+    /// The server saved the file while it held an incomplete copy of another node's slots.
     #[error(
         "the file was saved during a slot migration; finish or cancel the migration, and save a \
          new file"

@@ -8,8 +8,10 @@ use crate::value::Value;
 /// More than the numbers and the length prefixes of a part.
 pub(crate) const MAX_PART_FRAMING_BYTES: usize = 1 << 20;
 
-/// The version of Redis 8.8, the latest whose types are all known.
-pub(crate) const MAX_REDIS_VERSION: u16 = 14;
+/// The version of Redis 8.12, the latest whose types are all known.
+pub(crate) const MAX_REDIS_VERSION: u16 = 17;
+/// Likewise, the version of Valkey 9.2.
+pub(crate) const MAX_VALKEY_VERSION: u16 = 81;
 /// The version of Valkey 9.0 and 9.1. Earlier releases write Redis' header.
 pub(crate) const VALKEY_VERSION: u16 = 80;
 
@@ -27,9 +29,11 @@ pub(crate) const STREAM: u8 = 19;
 /// The encoding of Redis 7.4 for a hash with field TTLs.
 pub(crate) const EXPIRING_HASH: u8 = 24;
 pub(crate) const VALKEY_EXPIRING_HASH: u8 = 22;
-/// The opcode of Redis 8.10 for a list of field names that hashes share, and the types of those.
-pub(crate) const HASH_TEMPLATES: [u8; 5] = [242, 29, 30, 31, 32];
 
+/// In Redis, says that the next key must not be evicted.
+pub(crate) const NO_EVICTION: u8 = 241;
+/// `HASH_TEMPLATE` in Redis, but a command for a replica to run in Valkey.
+pub(crate) const HASH_TEMPLATE: u8 = 242;
 /// `KEY_METADATA` in Redis, but an unfinished slot import in Valkey.
 pub(crate) const KEY_METADATA: u8 = 243;
 pub(crate) const SLOT_INFO: u8 = 244;
@@ -62,9 +66,20 @@ pub enum Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Encoding {
     String,
+    /// A string whose bits are compressed.
+    Bitmap,
     Collection(Shape, Container),
-    /// A type that ringkv does not store.
+    /// A hash whose field names are in a template.
+    TemplateHash {
+        /// Whether the values are in a listpack, after the ID of the template.
+        is_packed: bool,
+        /// Whether the template is one of the file's. Otherwise it precedes the values.
+        is_shared: bool,
+    },
+    /// A type of Redis that ringkv does not store.
     Array,
+    /// Likewise, of Valkey.
+    PathHash,
     /// Of the types of modules, ringkv stores only JSON documents.
     Module,
 }
@@ -74,6 +89,8 @@ pub(crate) enum Encoding {
 pub(crate) enum Shape {
     List,
     Set,
+    /// A member and its TTL, which is where [`FieldTtl::Redis`] has that of a field.
+    ExpiringSet,
     /// A member and a score. A packed score is always text.
     SortedSet {
         has_text_scores: bool,
@@ -116,7 +133,7 @@ impl Shape {
     pub(crate) const fn empty(self) -> Value {
         match self {
             Self::List => Value::List(Vec::new()),
-            Self::Set => Value::Set(Vec::new()),
+            Self::Set | Self::ExpiringSet => Value::Set(Vec::new()),
             Self::SortedSet { .. } => Value::SortedSet(Vec::new()),
             Self::Hash(FieldTtl::Absent) => Value::Hash(Vec::new()),
             Self::Hash(_) => Value::ExpiringHash(Vec::new()),
@@ -157,12 +174,20 @@ impl Encoding {
             VALKEY_EXPIRING_HASH if dialect == Dialect::Valkey => {
                 (Shape::Hash(FieldTtl::Valkey), Table)
             }
+            23 if dialect == Dialect::Valkey => return Some(Self::PathHash),
             _ if dialect == Dialect::Valkey => return None,
             EXPIRING_HASH => (Shape::Hash(FieldTtl::Redis), Table),
             25 => (Shape::Hash(FieldTtl::Redis), Packed(Listpack)),
             26 => stream(4),
             27 => stream(5),
             28 => return Some(Self::Array),
+            29..=32 => {
+                let (is_packed, is_shared) = (number <= 30, matches!(number, 30 | 32));
+                return Some(Self::TemplateHash { is_packed, is_shared });
+            }
+            33 => return Some(Self::Bitmap),
+            34 => (Shape::ExpiringSet, Packed(Listpack)),
+            35 => (Shape::ExpiringSet, Table),
             _ => return None,
         };
         Some(Self::Collection(shape, container))

@@ -109,7 +109,7 @@ pub enum SkipReason {
     },
     /// A JSON document has an encoding that the reader does not know.
     #[error(
-        "the JSON document has an unknown encoding, from RedisJSON 1.x or a Redis after 8.8; \
+        "the JSON document has an unknown encoding, from RedisJSON 1.x or a Redis after 8.12; \
          import it from a running server instead"
     )]
     DocumentEncoding,
@@ -140,6 +140,15 @@ pub enum SkipReason {
     /// A module has attached metadata to the key.
     #[error("module metadata on a key is not supported")]
     KeyMetadata,
+    /// A member of a set has a TTL.
+    #[error("the TTL of a set's member is not supported")]
+    MemberTtl,
+    /// The key is marked with `BLESS SET key NO-EVICT`.
+    #[error("a mark against eviction is not supported (BLESS CLEAR removes it)")]
+    NoEviction,
+    /// A stream remembers the IDs of `XADD IDMP`, to recognize an entry that is added again.
+    #[error("the IDs that a stream remembers for XADD IDMP are not supported (they expire)")]
+    IdempotentIds,
     /// A library of functions exceeds [`MAX_LIBRARY_BYTES`].
     #[error("the function library is over the limit of {} bytes", MAX_LIBRARY_BYTES)]
     Function,

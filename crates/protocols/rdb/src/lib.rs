@@ -5,6 +5,7 @@
 //! [`Writer`] assembles a file from [`Fragment`]s and parts. The [`payload`] module handles the
 //! single values of DUMP and RESTORE.
 
+mod bitmap;
 mod cbor;
 mod decode;
 mod document;
@@ -24,6 +25,7 @@ mod skip;
 mod split;
 mod stream;
 mod strings;
+mod template;
 mod value;
 mod writer;
 

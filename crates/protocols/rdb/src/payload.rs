@@ -7,13 +7,14 @@ use bytes::{BufMut as _, Bytes};
 
 use crate::decode::Decoder;
 use crate::error::{Error, ErrorKind};
-use crate::format::{self, CRC, Dialect, Encoding, Shape, VALKEY_VERSION};
+use crate::format::{self, CRC, Dialect, Encoding, VALKEY_VERSION};
 use crate::input::Input;
 use crate::item::{Limits, SkipReason};
 use crate::output::put_length;
 use crate::stream::StreamEncoder;
+use crate::template::Templates;
 use crate::value::Value;
-use crate::{document, encode};
+use crate::{bitmap, document, encode};
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;
@@ -110,33 +111,40 @@ pub fn decode_start(payload: &Bytes, limits: &Limits) -> Result<(Value, Option<R
     let mut input = Input::from_bytes(payload.slice(..body.len()));
     let limit = limits.string_bytes;
     let number = input.byte()?;
-    let reason = match Encoding::of(number, dialect) {
-        Some(Encoding::String) => match input.string(limit)? {
-            Some(string) => return check_end(&input).map(|()| (Value::String(string), None)),
-            None => SkipReason::StringTooLarge { limit },
-        },
+    let unsupported = |input: &Input<_>, reason| Err(input.error(ErrorKind::Unsupported(reason)));
+    let string = |string: Option<Bytes>, input: &Input<_>| match string {
+        Some(string) => check_end(input).map(|()| (Value::String(string), None)),
+        None => unsupported(input, SkipReason::StringTooLarge { limit }),
+    };
+    let mut decoder = match Encoding::of(number, dialect) {
+        Some(Encoding::String) => return string(input.string(limit)?, &input),
+        Some(Encoding::Bitmap) => return string(bitmap::read(&mut input, limit)?, &input),
         Some(Encoding::Collection(shape, container)) => {
-            let mut decoder = Decoder::start(&mut input, shape, container, limit)?;
-            decoder.strings.collection_limit = limit;
-            let part_bytes = limits.part_bytes;
-            return match (Remainder { input, decoder, shape, part_bytes }).next_part()? {
-                (value, None) => Ok((value.simplified(), None)),
-                start => Ok(start),
-            };
+            Decoder::start(&mut input, shape, container, limit)?
         }
-        Some(Encoding::Array) => SkipReason::OtherType("array"),
+        Some(Encoding::TemplateHash { is_packed, is_shared }) => {
+            let shared = is_shared.then(Templates::default);
+            Decoder::start_template(&mut input, is_packed, shared.as_ref(), limit)?
+        }
+        Some(Encoding::Array) => return unsupported(&input, SkipReason::OtherType("array")),
+        Some(Encoding::PathHash) => return unsupported(&input, SkipReason::OtherType("pathhash")),
         Some(Encoding::Module) => return read_document(&mut input, limit).map(|it| (it, None)),
-        None if number == format::KEY_METADATA => SkipReason::KeyMetadata,
+        None if number == format::KEY_METADATA => {
+            return unsupported(&input, SkipReason::KeyMetadata);
+        }
         None => return Err(input.error(ErrorKind::UnknownType(number))),
     };
-    Err(input.error(ErrorKind::Unsupported(reason)))
+    decoder.strings.collection_limit = limit;
+    match (Remainder { input, decoder, part_bytes: limits.part_bytes }).next_part()? {
+        (value, None) => Ok((value.simplified(), None)),
+        start => Ok(start),
+    }
 }
 
 /// The elements of a payload that have yet to be decoded.
 pub struct Remainder {
     input: Input<io::Empty>,
     decoder: Decoder,
-    shape: Shape,
     part_bytes: usize,
 }
 
@@ -146,7 +154,7 @@ impl Remainder {
     /// # Errors
     /// See [`decode`].
     pub fn next_part(mut self) -> Result<(Value, Option<Self>), Error> {
-        let mut part = self.shape.empty();
+        let mut part = self.decoder.shape.empty();
         let end = self.decoder.n_bytes.saturating_add(self.part_bytes);
         let mut has_more = true;
         while has_more && self.decoder.n_bytes <= end {

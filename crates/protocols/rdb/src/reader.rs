@@ -8,13 +8,16 @@ use bytes::Bytes;
 
 use crate::decode::Decoder;
 use crate::error::{Error, ErrorKind};
-use crate::format::{self, Dialect, Encoding, MAX_REDIS_VERSION, VALKEY_VERSION};
+use crate::format::{
+    self, Dialect, Encoding, MAX_REDIS_VERSION, MAX_VALKEY_VERSION, VALKEY_VERSION,
+};
 use crate::functions::MAX_LIBRARY_BYTES;
 use crate::input::Input;
 use crate::item::{Entry, Item, Limits, SkipReason, Skipped};
 use crate::split::Splitter;
+use crate::template::Templates;
 use crate::value::Value;
-use crate::{document, part, skip};
+use crate::{bitmap, document, part, skip};
 
 const HEADER_BYTES: usize = 9;
 /// A tar archive starts with a file's name and attributes. Its magic number ends at this offset.
@@ -24,6 +27,8 @@ const MIN_CHECKSUM_VERSION: u16 = 5;
 /// The length of the hexadecimal delimiter of diskless replication, which `redis-cli --rdb -`
 /// leaves after the checksum.
 const DELIMITER_BYTES: usize = 40;
+/// More than the description of a slot migration with the most ranges of slots.
+const MAX_MIGRATION_BYTES: usize = 1 << 20;
 
 /// An iterator over the items of a file or fragment. It ends after the first error.
 ///
@@ -41,6 +46,7 @@ pub struct Reader<S> {
     version: u16,
     database: u32,
     collection: Option<Collection>,
+    templates: Templates,
 }
 
 /// A collection that is being read.
@@ -62,7 +68,7 @@ enum State {
 #[derive(Default, PartialEq, Eq)]
 struct Attributes {
     expiry_ms: Option<u64>,
-    has_metadata: bool,
+    unsupported: Option<SkipReason>,
 }
 
 impl Reader<io::Empty> {
@@ -84,8 +90,8 @@ impl<S: Read> Reader<S> {
     }
 
     fn start(input: Input<S>, limits: Limits, state: State) -> Self {
-        let dialect = Dialect::Redis;
-        Self { input, limits, state, dialect, version: 0, database: 0, collection: None }
+        let (dialect, templates) = (Dialect::Redis, Templates::default());
+        Self { input, limits, state, dialect, version: 0, database: 0, collection: None, templates }
     }
 
     /// The number of bytes that have been decoded.
@@ -98,7 +104,7 @@ impl<S: Read> Reader<S> {
     pub fn newer_version(&self) -> Option<u16> {
         let latest = match self.dialect {
             Dialect::Redis => MAX_REDIS_VERSION,
-            Dialect::Valkey => VALKEY_VERSION,
+            Dialect::Valkey => MAX_VALKEY_VERSION,
         };
         (self.version > latest).then_some(self.version)
     }
@@ -159,8 +165,15 @@ impl<S: Read> Reader<S> {
             }
             format::KEY_METADATA => {
                 skip::key_metadata(input)?;
-                attributes.has_metadata = true;
+                attributes.unsupported = Some(SkipReason::KeyMetadata);
             }
+            format::NO_EVICTION if self.dialect == Dialect::Redis => {
+                attributes.unsupported = Some(SkipReason::NoEviction);
+            }
+            format::HASH_TEMPLATE if self.dialect == Dialect::Valkey => {
+                return Err(input.error(ErrorKind::InlineCommands));
+            }
+            format::HASH_TEMPLATE => self.templates.add(input)?,
             format::AUX => return self.aux_field(),
             format::FUNCTION => {
                 let header = input.string_header()?;
@@ -178,11 +191,6 @@ impl<S: Read> Reader<S> {
                 };
                 return Ok(skip::module_section(input)?.then(|| self.skipped(&name, reason)));
             }
-            number
-                if self.dialect == Dialect::Redis && format::HASH_TEMPLATES.contains(&number) =>
-            {
-                return Err(input.error(ErrorKind::HashTemplates));
-            }
             number => return self.key(number, &std::mem::take(attributes)),
         }
         Ok(None)
@@ -196,34 +204,39 @@ impl<S: Read> Reader<S> {
         let (key, reason) = if header.length() > limit {
             (self.input.preview(header)?, Some(SkipReason::KeyTooLarge { limit }))
         } else {
-            let reason = attributes.has_metadata.then_some(SkipReason::KeyMetadata);
-            (self.input.string_body(header)?, reason)
+            (self.input.string_body(header)?, attributes.unsupported)
         };
         let (database, expiry_ms) = (self.database, attributes.expiry_ms);
         let entry = |value| Entry { database, key: key.clone(), expiry_ms, value };
         let (input, limit) = (&mut self.input, self.limits.string_bytes);
-        let other_reason = match encoding {
-            Encoding::String => match input.string(if reason.is_none() { limit } else { 0 })? {
-                Some(string) if reason.is_none() => {
-                    let value = Value::String(string);
-                    return Ok(Some(Item::Entry(Entry { database, key, expiry_ms, value })));
-                }
-                _ => SkipReason::StringTooLarge { limit },
-            },
-            Encoding::Collection(shape, container) => {
-                let mut decoder = Decoder::start(input, shape, container, limit)?;
-                decoder.strings.skipped = reason;
-                let splitter = Splitter::new(entry(shape.empty()), self.limits.part_bytes);
-                self.collection = Some(Collection { key, decoder, splitter });
-                return Ok(None);
-            }
-            Encoding::Array => skip::array(input).map(|()| SkipReason::OtherType("array"))?,
-            Encoding::Module => match (document::read(input, limit)?, reason) {
-                (Ok(value), None) => return Ok(Some(Item::Entry(entry(value)))),
-                (Err(reason), _) | (Ok(_), Some(reason)) => reason,
-            },
+        let string_limit = if reason.is_none() { limit } else { 0 };
+        let string =
+            |it: Option<_>| it.map(Value::String).ok_or(SkipReason::StringTooLarge { limit });
+        let begin = |mut decoder: Decoder| {
+            decoder.strings.skipped = reason.or(decoder.strings.skipped);
+            let splitter = Splitter::new(entry(decoder.shape.empty()), self.limits.part_bytes);
+            self.collection = Some(Collection { key: key.clone(), decoder, splitter });
+            None
         };
-        Ok(Some(self.skipped(&key, reason.unwrap_or(other_reason))))
+        let other_type = |name| Err(SkipReason::OtherType(name));
+        let value = match encoding {
+            Encoding::String => string(input.string(string_limit)?),
+            Encoding::Bitmap => string(bitmap::read(input, string_limit)?),
+            Encoding::Collection(shape, container) => {
+                return Decoder::start(input, shape, container, limit).map(begin);
+            }
+            Encoding::TemplateHash { is_packed, is_shared } => {
+                let shared = is_shared.then_some(&self.templates);
+                return Decoder::start_template(input, is_packed, shared, limit).map(begin);
+            }
+            Encoding::Array => skip::array(input).map(|()| other_type("array"))?,
+            Encoding::PathHash => skip::path_hash(input).map(|()| other_type("pathhash"))?,
+            Encoding::Module => document::read(input, limit)?,
+        };
+        Ok(Some(match reason.map_or(value, Err) {
+            Ok(value) => Item::Entry(Entry { database, key, expiry_ms, value }),
+            Err(reason) => self.skipped(&key, reason),
+        }))
     }
 
     /// Returns the next item of the current collection, if there is one. A collection without
@@ -273,6 +286,13 @@ impl<S: Read> Reader<S> {
             b"aof-base" | b"aof-preamble" => {
                 if self.input.string(1)?.is_some_and(|flag| flag == "1") {
                     return Err(self.input.error(ErrorKind::AppendOnly));
+                }
+            }
+            // The fourth word says whether the server receives the slots or sends them.
+            b"cluster-asm-task" => {
+                let task = self.input.string(MAX_MIGRATION_BYTES)?.unwrap_or_default();
+                if task.split(|byte| *byte == b':').nth(3) == Some(b"import") {
+                    return Err(self.input.error(ErrorKind::SlotMigration));
                 }
             }
             _ => self.input.skip_string()?,
@@ -328,6 +348,8 @@ fn parse_header(header: &[u8]) -> Result<(Dialect, u16), ErrorKind> {
         [b'B', b'Z', b'h', ..] => return Err(ErrorKind::Compressed("bzip2")),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => return Err(ErrorKind::Compressed("xz")),
         [0x04, 0x22, 0x4d, 0x18, ..] => return Err(ErrorKind::Compressed("lz4")),
+        [b'V', b'C', b'S', 1, 1, ..] => return Err(ErrorKind::CompressedByValkey("lz4")),
+        [b'V', b'C', b'S', 1, 2, ..] => return Err(ErrorKind::CompressedByValkey("zstd")),
         [b'P', b'K', 3, 4, ..] => return Err(ErrorKind::Archive("unzip")),
         // A command, a timestamp annotation, or the first line of a manifest.
         [b'*', b'0'..=b'9', ..] | [b'#', b'T', b'S', ..] | [b'f', b'i', b'l', b'e', b' ', ..] => {

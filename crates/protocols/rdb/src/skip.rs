@@ -9,22 +9,33 @@ use crate::input::Input;
 /// Reads a count, and calls `skip` that many times.
 fn each<S: Read>(
     input: &mut Input<S>,
-    skip: impl Fn(&mut Input<S>) -> Result<(), Error>,
+    mut skip: impl FnMut(&mut Input<S>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     (0..input.length()?).try_for_each(|_| skip(input))
 }
 
 /// Skips a stream's state for `XADD IDMP`: two settings, each producer's IDs, and two counters.
-pub(crate) fn idempotent_producers<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
+/// Returns whether there are any IDs.
+pub(crate) fn idempotent_producers<S: Read>(input: &mut Input<S>) -> Result<bool, Error> {
+    let mut has_ids = false;
     input.skip_lengths(2)?;
     each(input, |input| {
         input.skip_string()?;
         each(input, |input| {
+            has_ids = true;
             input.skip_string()?;
             input.skip_lengths(2)
         })
     })?;
-    input.skip_lengths(2)
+    input.skip_lengths(2).map(|()| has_ids)
+}
+
+/// Skips paths, each with its fields and values.
+pub(crate) fn path_hash<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
+    each(input, |input| {
+        input.skip_string()?;
+        each(input, |input| input.skip_string().and_then(|()| input.skip_string()))
+    })
 }
 
 pub(crate) fn array<S: Read>(input: &mut Input<S>) -> Result<(), Error> {

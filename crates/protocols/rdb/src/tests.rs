@@ -6,6 +6,7 @@ mod errors;
 mod limits;
 mod parts;
 mod properties;
+mod recent;
 mod servers;
 
 use std::io;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{DELETED, SAME_FIELDS, UNKNOWN};
 use crate::error::Error;
 use crate::input::Input;
+use crate::item::SkipReason;
 use crate::packed::{Packed, Packing};
 use crate::skip;
 use crate::strings::{MALFORMED, Strings};
@@ -77,7 +78,10 @@ impl StreamDecoder {
                 }
                 Section::Groups if self.n_groups_left > 0 => self.group(input, strings)?,
                 Section::Groups if self.revision >= 4 => {
-                    return skip::idempotent_producers(input).map(|()| None);
+                    if skip::idempotent_producers(input)? {
+                        strings.skip(SkipReason::IdempotentIds);
+                    }
+                    return Ok(None);
                 }
                 Section::Groups => return Ok(None),
                 Section::Pending(0) => {

@@ -31,9 +31,10 @@ fn other_files_are_recognized() {
         (b"REDIS 7.0", "not an RDB file"),
         (b"REDIS0000", "not an RDB file"),
         (b"VALKEY079", "not an RDB file"),
-        (b"REDIS0015\xf2", "hash templates"),
-        (b"REDIS0015\x1e", "hash templates"),
-        (b"REDIS0016\xf1", "unknown RDB type 241"),
+        (b"VCS\x01\x01\0\x01\x04\x22", "`tail -c +8 FILE | lz4 -d"),
+        (b"VCS\x01\x02\0\x01\x28\xb5", "`tail -c +8 FILE | zstd -d"),
+        (b"VALKEY081\xf2*1", "commands that change its keys"),
+        (b"VALKEY081\xf1", "unknown RDB type 241"),
         (b"VALKEY081\x1e", "unknown RDB type 30"),
         (b"VALKEY080\x18", "at byte 10: unknown RDB type 24"),
         (b"VALKEY080\xf3", "slot migration"),
@@ -45,10 +46,10 @@ fn other_files_are_recognized() {
 #[test]
 fn a_newer_version_is_no_error() {
     for (header, newer) in [
-        (b"REDIS0014", None),
-        (b"REDIS0015", Some(15)),
-        (b"VALKEY080", None),
-        (b"VALKEY081", Some(81)),
+        (b"REDIS0017", None),
+        (b"REDIS0018", Some(18)),
+        (b"VALKEY081", None),
+        (b"VALKEY082", Some(82)),
     ] {
         let file = with_checksum(&[header, b"\0\x01k\x01v\xff"]);
         let mut reader = Reader::from_bytes(file, Limits::default());
@@ -129,7 +130,7 @@ fn bad_payloads_are_errors() {
     assert!(matches!(of(b"\0\x02v"), ErrorKind::Truncated));
     assert!(matches!(of(b"\0\x01vv"), ErrorKind::Corrupt(_)));
     assert!(matches!(of(b"\x04\0"), ErrorKind::Corrupt(_)));
-    assert!(matches!(of(b"\x1d"), ErrorKind::UnknownType(29)));
+    assert!(matches!(of(b"\x40"), ErrorKind::UnknownType(64)));
     assert!(matches!(of(b"\xf3"), ErrorKind::Unsupported(SkipReason::KeyMetadata)));
     let module = of(b"\x07\x01\0");
     assert!(matches!(module, ErrorKind::Unsupported(SkipReason::OtherType("module"))));

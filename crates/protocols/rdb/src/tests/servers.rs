@@ -8,7 +8,10 @@ const REDIS_7: &[u8] = include_bytes!("../../fixtures/redis-7.0.rdb");
 const REDIS_8: &[u8] = include_bytes!("../../fixtures/redis-8.8.rdb");
 const CLUSTER: &[u8] = include_bytes!("../../fixtures/redis-8.8-cluster.rdb");
 const VALKEY: &[u8] = include_bytes!("../../fixtures/valkey-9.1.rdb");
-pub(super) const WITH_CHECKSUM: [&[u8]; 4] = [REDIS_6, REDIS_7, REDIS_8, VALKEY];
+const REDIS_8_12: &[u8] = include_bytes!("../../fixtures/redis-8.12.rdb");
+const VALKEY_9_2: &[u8] = include_bytes!("../../fixtures/valkey-9.2.rdb");
+pub(super) const WITH_CHECKSUM: [&[u8]; 6] =
+    [REDIS_6, REDIS_7, REDIS_8, REDIS_8_12, VALKEY, VALKEY_9_2];
 
 /// The items of `fixtures/make.sh` that every server writes.
 fn expected_items(has_field_ttls: bool, last_database: u32) -> Vec<Item> {
@@ -49,6 +52,23 @@ fn expected_items(has_field_ttls: bool, last_database: u32) -> Vec<Item> {
     items
 }
 
+/// The items of `fixtures/make.sh` that only Redis 8.12 writes.
+fn recent_items() -> Vec<Item> {
+    let zeros = |n_bytes| vec![0; n_bytes];
+    vec![
+        stored("bitmap-list", string([&[0x40][..], &zeros(37_499), &[1]].concat())),
+        stored("bitmap-dense", string([0x55; 1_032])),
+        stored("bitmap-runs", string([&[0x1f][..], &vec![0xff; 37_500], &[0x80]].concat())),
+        stored("bitmap-empty", string(zeros(13))),
+        stored("template-packed", hash([("a", "1"), ("b", "x")])),
+        stored("template-table", hash([("a", "1"), ("b", &"x".repeat(100))])),
+        stored("members-persisted", Value::Set(strings(["a", "b"]))),
+        skipped("members-packed", SkipReason::MemberTtl),
+        skipped("members-table", SkipReason::MemberTtl),
+        skipped("blessed", SkipReason::NoEviction),
+    ]
+}
+
 /// Sorts keys and elements, whose order depends on the server, and leaves out the stream.
 fn sorted(mut items: Vec<Item>) -> Vec<Item> {
     items.retain(|item| !matches!(item, Item::Entry(entry) if entry.key == "stream"));
@@ -79,13 +99,17 @@ fn reads_every_type_and_encoding() {
     };
     let newest = || {
         let array = skipped("array", SkipReason::OtherType("array"));
-        vec![function(), array, skipped("vectors", SkipReason::OtherType("module"))]
+        let idempotent = skipped("idempotent", SkipReason::IdempotentIds);
+        vec![function(), array, idempotent, skipped("vectors", SkipReason::OtherType("module"))]
     };
+    let paths = skipped("paths", SkipReason::OtherType("pathhash"));
     for (name, file, mut expected, more) in [
         ("6.2", REDIS_6, expected_items(false, 15), vec![Item::Script(bytes("return 1"))]),
         ("7.0", REDIS_7, expected_items(false, 15), vec![function()]),
         ("8.8", REDIS_8, expected_items(true, 15), newest()),
         ("cluster", CLUSTER, expected_items(true, 0), newest()),
+        ("8.12", REDIS_8_12, expected_items(true, 15), [newest(), recent_items()].concat()),
+        ("Valkey 9.2", VALKEY_9_2, expected_items(true, 15), vec![paths]),
         ("Valkey", VALKEY, expected_items(true, 15), vec![function()]),
     ] {
         expected.extend(more);
@@ -101,30 +125,29 @@ fn reads_every_revision_of_streams() {
             Item::Entry(Entry { value: Value::Stream(items), .. }) => Some(items),
             _ => None,
         });
-        let words = items.unwrap().into_iter().filter_map(|item| match item {
-            // Redis 8.8 has a third entry, whose ID is the time.
-            StreamItem::Entry { id, .. } if id > StreamId::new(2, 1) => None,
-            StreamItem::Entry { id, fields } => Some(format!("{id}{fields:?}")),
-            StreamItem::Metadata { entries_added, .. } => Some(format!("added={entries_added}")),
+        let words = items.unwrap().into_iter().map(|item| match item {
+            StreamItem::Entry { id, fields } => format!("{id}{fields:?}"),
+            StreamItem::Metadata { entries_added, .. } => format!("added={entries_added}"),
             StreamItem::Group { last_id, entries_read, .. } => {
-                Some(format!("group={last_id},{entries_read:?}"))
+                format!("group={last_id},{entries_read:?}")
             }
-            StreamItem::Pending { id, .. } => Some(format!("pending={id}")),
-            StreamItem::Consumer { name, .. } => Some(format!("{name:?}")),
-            StreamItem::Owner { id, .. } => Some(format!("owns={id}")),
+            StreamItem::Pending { id, .. } => format!("pending={id}"),
+            StreamItem::Consumer { name, .. } => format!("{name:?}"),
+            StreamItem::Owner { id, .. } => format!("owns={id}"),
         });
         words.collect::<Vec<_>>().join(" ")
     };
     let (both, released) = ("owns=1-1 owns=2-1", r#"owns=2-1 b"" owns=1-1"#);
-    for (file, added, read, owned) in [
-        (REDIS_6, 2, None, both),
-        (REDIS_7, 2, Some(2), both),
-        (VALKEY, 2, Some(2), both),
-        (REDIS_8, 3, Some(2), released),
+    for (file, read, owned) in [
+        (REDIS_6, None, both),
+        (REDIS_7, Some(2), both),
+        (VALKEY, Some(2), both),
+        (REDIS_8, Some(2), released),
+        (REDIS_8_12, Some(2), released),
     ] {
         let entries = r#"1-1[(b"a", b"1")] 2-1[(b"a", b"2")]"#;
         let group = format!(r#"group=2-1,{read:?} pending=1-1 pending=2-1 b"consumer" {owned}"#);
-        assert_eq!(describe(file), format!("{entries} added={added} {group}"));
+        assert_eq!(describe(file), format!("{entries} added=2 {group}"));
     }
 }
 
