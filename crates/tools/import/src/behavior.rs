@@ -6,17 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bulk::Eviction;
+use bytes::Bytes;
 use resp::redis::{DATABASES, EventClasses};
 use ring::DatabaseSet;
 use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, STANDALONE, Setting, Target, Values};
 
 use crate::error::{Conflict, Error};
+use crate::status::Version;
 use crate::survey::{DifferentSetting, MAX_USERS, Survey, User};
+use crate::users;
 use crate::wire::Reply;
 
-/// How many users a warning names.
-const MAX_LISTED_USERS: usize = 20;
 const NO_EVICTION: &str = "noeviction";
+/// The first release of Redis that has users.
+const USERS_VERSION: Version = [6, 0];
 
 /// How a source behaves. `None` stands for what it does not reveal.
 #[derive(Clone, Debug, Default)]
@@ -30,8 +33,13 @@ pub(crate) struct Behavior {
     pub(crate) flags: Option<Vec<u8>>,
     /// The eviction policy that is in effect.
     pub(crate) policy: Option<String>,
-    /// The enabled users.
-    pub(crate) users: Option<BTreeSet<User>>,
+    /// The lines of ACL LIST.
+    pub(crate) users: Option<BTreeSet<Bytes>>,
+    /// The user with which the import logs in.
+    pub(crate) importer: Option<String>,
+    /// See [`Info`](crate::status::Info) for these two.
+    pub(crate) version: Version,
+    pub(crate) unknown_release: Option<String>,
     /// The cluster's databases that the import selects.
     pub(crate) selected: DatabaseSet,
     /// Those of them that get keys.
@@ -49,6 +57,8 @@ pub(crate) struct Destination {
     pub(crate) is_empty: bool,
     /// The selected databases that have keys, which `--only` allows.
     pub(crate) shared: DatabaseSet,
+    /// The reply to ACL LIST, if there is one.
+    pub(crate) users: Option<resp::Value>,
 }
 
 /// What an import does about the differences.
@@ -112,8 +122,9 @@ impl Behavior {
         }
         match (users, &mut self.users) {
             (Reply::Array(lines), Some(users)) => {
-                users.extend(lines.iter().filter_map(|line| User::parse(line.text()?)));
+                users.extend(lines.iter().filter_map(Reply::text).cloned());
             }
+            _ if ([1, 0]..USERS_VERSION).contains(&self.version) => {}
             _ => self.users = None,
         }
     }
@@ -138,7 +149,7 @@ impl Behavior {
         let own = self.selected - cluster.shared;
         plan.changes.extend(cluster.changes(own, &DOCUMENTS, |_| self.has_json.into()));
         self.compare_flags(cluster, &mut plan);
-        plan.warnings.extend(self.remarks());
+        plan.warnings.extend(self.remarks(cluster));
         for (target, value) in &plan.changes {
             let remedy = format!("CONFIG SET {target} '{}'", (target.setting.format)(*value));
             if keeps_settings {
@@ -153,15 +164,16 @@ impl Behavior {
 
     /// The users and the settings, as a check lists them.
     pub(crate) fn survey(&self, plan: Plan) -> Survey {
-        let users = self.users.as_ref().map(|it| it.iter().take(MAX_USERS).cloned().collect());
+        let users = self.users.as_ref().map(|lines| {
+            let users = BTreeSet::from_iter(lines.iter().filter_map(|line| User::parse(line)));
+            users.into_iter().take(MAX_USERS).collect()
+        });
         Survey { users, settings: plan.settings, ..Survey::default() }
     }
 
     fn compare_eviction(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
-        let at_source = self.policy.as_deref().and_then(|policy| match policy.split_once('-')? {
-            ("volatile", _) => Some(Eviction::KeysWithTtl),
-            _ => Some(Eviction::AllKeys),
-        });
+        let known = self.policy.as_deref().and_then(|it| Some((it, nearest_policy(it)?)));
+        let at_source = known.and_then(|(_, (_, eviction))| eviction);
         let in_cluster = |database: &u8| cluster.evictions.get(&u32::from(*database)).copied();
         let differing = self.used.iter().filter(|it| in_cluster(it) != at_source);
         let evicts_more =
@@ -169,7 +181,7 @@ impl Behavior {
         let more: DatabaseSet = self.used.iter().filter(evicts_more).collect();
         let differing: DatabaseSet = differing.collect();
         let (more, less) = (more & differing, differing - more);
-        let Some(policy) = &self.policy else {
+        let Some((policy, (nearest, _))) = known else {
             plan.warnings.extend((!more.is_empty()).then(|| {
                 format!(
                     "database {more} evicts keys, and the source's eviction policy is unknown; \
@@ -179,18 +191,19 @@ impl Behavior {
             }));
             return Ok(());
         };
+        let remark = if nearest == policy { "" } else { " (the nearest policy that ringkv has)" };
         plan.warnings.extend((!less.is_empty()).then(|| {
             format!(
                 "the source evicts keys by the policy {policy}, but database {less} does not, so \
-                 it can grow until writes fail; start the cluster with --eviction {}",
-                eviction_option(less, policy)
+                 it can grow until writes fail; start the cluster with --eviction {}{remark}",
+                eviction_option(less, nearest)
             )
         }));
         if !differing.is_empty() {
-            let option = format!("--eviction {}", eviction_option(differing, policy));
+            let option = format!("--eviction {}", eviction_option(differing, nearest));
             plan.add_option("maxmemory-policy", option);
         }
-        let option = eviction_option(more, policy);
+        let option = eviction_option(more, nearest) + remark;
         if more.is_empty() { Ok(()) } else { Err(Conflict::Evicts { databases: more, option }) }
     }
 
@@ -245,8 +258,13 @@ impl Behavior {
     }
 
     /// What is unknown, and what no setting of the cluster can replace.
-    fn remarks(&self) -> Vec<String> {
-        let mut remarks = Vec::new();
+    fn remarks(&self, cluster: &Destination) -> Vec<String> {
+        let mut remarks = Vec::from_iter(self.unknown_release.as_ref().map(|release| {
+            format!(
+                "the source runs {release}, which is newer than any release that ringkv knows; if \
+                 that has added state to keys, it is not copied, so read its release notes"
+            )
+        }));
         if self.flags.is_none() {
             let cause = match self.is_file {
                 true => "a file does not record its server's settings or users",
@@ -257,26 +275,17 @@ impl Behavior {
                  events, set it with CONFIG SET"
             ));
         }
-        let users = self.users.iter().flatten().filter(|user| !user.is_plain_default);
-        let users = BTreeSet::from_iter(users.map(|user| format!("\"{}\"", user.name)));
-        match &self.users {
-            None if !self.is_file => remarks.push(
-                "the source refuses ACL LIST, so its users are unknown; pass its ACL file to \
-                 --users-file or auth.usersSecret"
+        if let Some(at_source) = &self.users {
+            let lines = cluster.users.as_ref().and_then(resp::Value::as_slice).unwrap_or_default();
+            let lines = Vec::from_iter(lines.iter().filter_map(resp::Value::as_bytes).cloned());
+            let importer = self.importer.as_deref();
+            remarks.extend(users::warnings(at_source, &lines, self.version, importer));
+        } else if !self.is_file {
+            remarks.push(
+                "the source refuses ACL LIST, so its users cannot be compared with the cluster's; \
+                 allow +acl|list, or check that --users-file or auth.usersSecret has them"
                     .to_owned(),
-            ),
-            Some(_) if !users.is_empty() => {
-                let mut names = Vec::from_iter(users.iter().take(MAX_LISTED_USERS).cloned());
-                let n_others = users.len() - names.len();
-                names.extend((n_others > 0).then(|| format!("and {n_others} more")));
-                remarks.push(format!(
-                    "the source's users are not imported: {}; unless the cluster has them, pass \
-                     the source's ACL file, or the output of ACL LIST, to --users-file or \
-                     auth.usersSecret",
-                    names.join(", ")
-                ));
-            }
-            _ => {}
+            );
         }
         if self.has_json && self.has_valkey_dialect {
             remarks.push(
@@ -287,6 +296,17 @@ impl Behavior {
         }
         remarks
     }
+}
+
+/// The policy of ringkv that is nearest to a known one of a source, and which keys both evict.
+fn nearest_policy(policy: &str) -> Option<(&str, Option<Eviction>)> {
+    let (eviction, order, by_recency) = match policy.split_once('-') {
+        Some(("allkeys", order)) => (Eviction::AllKeys, order, "allkeys-lru"),
+        Some(("volatile", order)) => (Eviction::KeysWithTtl, order, "volatile-lru"),
+        _ => return (policy == NO_EVICTION).then_some((policy, None)),
+    };
+    let is_shared = matches!(order, "lfu" | "random") || policy == "volatile-ttl";
+    Some((if is_shared { policy } else { by_recency }, Some(eviction)))
 }
 
 /// The value of `--eviction` that gives these databases a policy.

@@ -87,6 +87,9 @@ impl KeySpecs {
                 .take(usize::try_from(number(1)?).ok()?)
                 .map(|index| Some(Effect::Changed(None, word(index)?)))
                 .collect::<Option<_>>()?,
+            // Redis 8.12 replicates these for compressed bitmaps, but hides them from the table.
+            b"bitconvert" => vec![Effect::Changed(None, word(1)?)],
+            b"bitroarop" => vec![Effect::Changed(None, word(2)?)],
             b"hdel" => vec![Effect::Deleted(word(1)?)],
             b"del" | b"unlink" => (1..words.len())
                 .map(|index| word(index).map(Effect::Deleted))
@@ -168,6 +171,7 @@ mod tests {
         assert_eq!(effects("LMOVE a b LEFT RIGHT"), changed("a b"));
         assert_eq!(effects("SORT a STORE b"), changed("a STORE b"));
         assert_eq!(effects("XGROUP CREATE a"), changed("CREATE a"));
+        assert_eq!([effects("BITCONVERT a"), effects("BITROAROP OR a b")].concat(), changed("a a"));
         assert_eq!(effects("UNLINK a b"), [Deleted("a".into()), Deleted("b".into())]);
         assert_eq!(effects("REPLCONF GETACK *"), []);
     }

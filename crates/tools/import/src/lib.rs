@@ -44,6 +44,7 @@ mod survey;
 mod unsupported;
 mod url;
 mod usage;
+mod users;
 mod verify;
 mod wire;
 

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use rdb::{Entry, Item, Limits, Splitter, StreamId, StreamItem, Value};
+use rdb::{Entry, Item, Limits, SkipReason, Splitter, StreamId, StreamItem, Value};
 use resp::redis::ErrorKind;
 
 use crate::connection::{Command, command};
@@ -49,7 +49,7 @@ enum Stage {
 pub(crate) enum Failure {
     /// The key, or a consumer group, has been deleted or replaced.
     Gone,
-    ElementTooLarge,
+    Unsupported(SkipReason),
     UnexpectedReply,
 }
 
@@ -154,9 +154,17 @@ impl Pager {
                 self.count = 1;
                 return Ok(());
             }
-            (None, _) => return Err(Failure::ElementTooLarge),
+            (None, _) => {
+                let limit = self.max_string_bytes;
+                return Err(Failure::Unsupported(SkipReason::ElementTooLarge { limit }));
+            }
         };
         let Reply::Array(rows) = reply else { return Err(Failure::UnexpectedReply) };
+        if matches!(self.stage, Stage::Metadata)
+            && field(rows, "iids-tracked").and_then(number) > Some(0)
+        {
+            return Err(Failure::Unsupported(SkipReason::IdempotentIds));
+        }
         self.stage = self.advance(rows, now_ms).ok_or(Failure::UnexpectedReply)?;
         // Pages grow only as fast as the elements turn out to be small.
         let fitting = self.count * PAGE_BYTES / n_bytes.max(1);
@@ -255,7 +263,10 @@ impl Pager {
 /// Converts a row of XPENDING.
 fn pending(group: &Bytes, row: &[Reply], now_ms: u64) -> Option<[StreamItem; 2]> {
     let [entry_id, Reply::Text(consumer), idle, deliveries] = row else { return None };
-    let (id, delivered_ms, deliveries) = (id(entry_id)?, time(idle, now_ms)?, number(deliveries)?);
+    // An entry that XNACK has released can be claimed at once.
+    let is_released = consumer.is_empty() && *idle == Reply::Integer(-1);
+    let delivered_ms = if is_released { 0 } else { time(idle, now_ms)? };
+    let (id, deliveries) = (id(entry_id)?, number(deliveries)?);
     Some([
         StreamItem::Pending { group: group.clone(), id, delivered_ms, deliveries },
         StreamItem::Owner { group: group.clone(), consumer: consumer.clone(), id },
@@ -354,7 +365,8 @@ mod tests {
         let failure =
             |reply| pager(Value::SortedSet(Vec::new()), 1).on_reply(&reply, 0).unwrap_err();
         let page = |text| Reply::Array(vec![Reply::Text("0".into()), words(text)]);
-        assert_eq!(failure(page("large 1")), Failure::ElementTooLarge);
+        let too_large = Failure::Unsupported(SkipReason::ElementTooLarge { limit: 4 });
+        assert_eq!(failure(page("large 1")), too_large);
         assert_eq!(failure(Reply::Error("WRONGTYPE".into())), Failure::Gone);
         for reply in [page("a"), page("a nan"), Reply::Error("NOPERM".into())] {
             assert_eq!(failure(reply), Failure::UnexpectedReply);

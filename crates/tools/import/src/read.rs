@@ -1,4 +1,5 @@
 //! Shell. Reads keys from the source with ordinary commands, so that its RDB version is irrelevant.
+//! The exception is a compressed bitmap, of which only DUMP returns the bytes.
 //!
 //! Redis counts its reply buffers towards `maxmemory`, and evicts keys to make room for them. So
 //! types and sizes are read first, and keys share a pipeline only if their replies are known to be
@@ -7,7 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rdb::{Entry, HashField, Item, MAX_FIELD_EXPIRY_MS, Part, SkipReason, Value};
+use rdb::{Entry, HashField, Item, Limits, MAX_FIELD_EXPIRY_MS, Part, SkipReason, Value};
 use resp::redis::{DataType, ErrorKind};
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ use crate::document;
 use crate::error::Error;
 use crate::pager::{Failure, MAX_PAGE_ELEMENTS, Pager};
 use crate::source::Source;
+use crate::status::Info;
 use crate::summary::NO_SUCH_DATABASE;
 use crate::wire::Reply;
 
@@ -73,8 +75,8 @@ impl Found {
         }
     }
 
-    /// Applies the replies of HPTTL for the fields of a hash.
-    fn add_field_ttls(&mut self, ttls: &[Reply], now_ms: u64) {
+    /// Applies the replies of HPTTL for the fields of a hash, or of SPTTL for the members of a set.
+    fn add_element_ttls(&mut self, ttls: &[Reply], now_ms: u64) {
         // The offsets of later parts count a field that has vanished, so it stays, as expired.
         const VANISHED_MS: u64 = 1;
         let is_whole = matches!(self, Self::Value(_));
@@ -82,7 +84,12 @@ impl Found {
         else {
             return;
         };
-        let Value::Hash(plain) = value else { return };
+        let Value::Hash(plain) = value else {
+            if ttls.iter().any(|ttl| matches!(ttl, Reply::Integer(0..))) {
+                *self = SkipReason::MemberTtl.into();
+            }
+            return;
+        };
         if ttls.len() != plain.len() || ttls.iter().all(|ttl| matches!(ttl, Reply::Integer(-1))) {
             return;
         }
@@ -127,6 +134,8 @@ pub(crate) enum Probe {
     Done(Found),
     /// A string of this length, which is within the limit.
     String(usize),
+    /// A compressed bitmap of about this length.
+    Bitmap(usize),
     /// A collection of the type of this empty one, with its MEMORY USAGE if the source allows that.
     Collection(Value, Option<usize>),
     /// A JSON document, likewise with its MEMORY USAGE.
@@ -141,7 +150,7 @@ impl Probe {
             Self::Collection(_, None) | Self::Document(None) => usize::MAX,
             Self::Collection(Value::List(_) | Value::Stream(_), Some(bytes))
             | Self::Document(Some(bytes)) => bytes.saturating_mul(MAX_COMPRESSION_RATIO),
-            Self::String(bytes) | Self::Collection(_, Some(bytes)) => *bytes,
+            Self::String(bytes) | Self::Bitmap(bytes) | Self::Collection(_, Some(bytes)) => *bytes,
         }
     }
 
@@ -157,6 +166,7 @@ impl Probe {
             Some(DataType::String) => Self::String(0),
             Some(DataType::Json) => Self::Document(None),
             Some(collection) => Self::Collection(Value::empty(collection), None),
+            None if name == b"bitmap" => Self::Bitmap(0),
             None => unsupported(format!("the type {} is not supported", name.escape_ascii())),
         }
     }
@@ -175,9 +185,24 @@ pub(crate) async fn probe(
         let name = reply.text().ok_or_else(|| Error::unexpected("TYPE", &reply))?;
         probes.push(Probe::of_type(name, database, key, &source.settings));
     }
+    if source.status.infos().any(|info| info.may_have_marks) {
+        let ask = |key: &Bytes| command!["BLESS", "GET", key.clone()];
+        let commands = Vec::from_iter(keys.iter().map(|key| (key, ask(key))));
+        for (probe, reply) in probes.iter_mut().zip(source.on_keys(database, &commands).await?) {
+            let absences = [ErrorKind::NotFound, ErrorKind::UnknownCommand];
+            match &reply {
+                Reply::Array(marks) if marks.is_empty() => {}
+                Reply::Array(_) => *probe = Probe::Done(SkipReason::NoEviction.into()),
+                _ if absences.into_iter().any(|kind| reply.is_error(kind)) => {}
+                _ => return Err(Error::unexpected("BLESS GET", &reply)),
+            }
+        }
+    }
     let measure = |(key, probe): (&'_ Bytes, &Probe)| match probe {
         Probe::Done(_) => None,
         Probe::String(_) => Some(command!["STRLEN", key.clone()]),
+        // STRLEN refuses it. The first clear bit of the last byte is in that byte, or follows it.
+        Probe::Bitmap(_) => Some(command!["BITPOS", key.clone(), "0", "-1"]),
         Probe::Collection(..) | Probe::Document(_) => {
             Some(command!["MEMORY", "USAGE", key.clone(), "SAMPLES", MAX_PAGE_ELEMENTS.to_string()])
         }
@@ -194,11 +219,14 @@ pub(crate) async fn probe(
             }
             (Probe::Document(_), Reply::Integer(bytes)) => Probe::Document(Some(size(bytes))),
             (Probe::Collection(..) | Probe::Document(_), _) => continue,
+            (Probe::Bitmap(_), Reply::Integer(bit)) if size(bit / 8) <= limits.string_bytes => {
+                Probe::Bitmap(size(bit / 8))
+            }
             (_, Reply::Integer(bytes)) if size(bytes) > limits.string_bytes => {
                 Probe::Done(SkipReason::StringTooLarge { limit: limits.string_bytes }.into())
             }
             (_, Reply::Integer(bytes)) => Probe::String(size(bytes)),
-            (_, other) => Probe::Done(replaced("STRLEN", &other)?),
+            (_, other) => Probe::Done(replaced("STRLEN or BITPOS", &other)?),
         };
     }
     Ok(into_groups(keys.into_iter().zip(probes)))
@@ -251,7 +279,7 @@ pub(crate) async fn fetch(
         all.extend(fetched);
     }
     let found = all.iter_mut().map(|Fetched { key, found, .. }| (&*key, found)).collect();
-    read_field_ttls(source, database, found, clock).await?;
+    read_element_ttls(source, database, found, clock).await?;
     Ok(all)
 }
 
@@ -271,6 +299,7 @@ async fn fetch_group(
             Probe::String(_) => {
                 Some(command!["GETRANGE", key.clone(), "0", limits.string_bytes.to_string()])
             }
+            Probe::Bitmap(_) => Some(command!["DUMP", key.clone()]),
             Probe::Document(_) => Some(command!["JSON.GET", key.clone()]),
             Probe::Collection(empty, memory) => {
                 let entry =
@@ -313,15 +342,26 @@ async fn fetch_group(
     Ok(all)
 }
 
-/// Interprets the reply for a string or a document, which may have `limit` bytes.
+/// Interprets the reply for a string, a bitmap or a document, which may have `limit` bytes.
 fn whole_value(probe: &Probe, reply: Reply, limit: usize) -> Result<Found, Error> {
     Ok(match (probe, reply) {
         (Probe::Document(_), Reply::Text(text)) => {
             document::normalize(&text, limit).map_or_else(Found::Unsupported, Found::Value)
         }
         (Probe::Document(_), Reply::Oversized) => SkipReason::DocumentTooLarge { limit }.into(),
-        (Probe::Document(_), Reply::Null) => Found::Missing,
+        (Probe::Document(_) | Probe::Bitmap(_), Reply::Null) => Found::Missing,
         (Probe::Document(_), other) => replaced("JSON.GET", &other)?,
+        (Probe::Bitmap(_), Reply::Text(payload)) => {
+            let limits = Limits { string_bytes: limit, ..Limits::default() };
+            match rdb::payload::decode(&payload, &limits).map_err(|error| error.kind) {
+                Ok(string @ Value::String(_)) => Found::Value(string),
+                // Another key has replaced the one that TYPE saw.
+                Ok(_) => Found::Missing,
+                Err(rdb::ErrorKind::Unsupported(reason)) => reason.into(),
+                Err(_) => Found::Unsupported("the bitmap has an unknown encoding".to_owned()),
+            }
+        }
+        (Probe::Bitmap(_), other @ Reply::Error(_)) => replaced("DUMP", &other)?,
         (_, Reply::Text(string)) if string.len() <= limit => Found::Value(Value::String(string)),
         (_, Reply::Text(_) | Reply::Oversized) => SkipReason::StringTooLarge { limit }.into(),
         (_, other) => replaced("GETRANGE", &other)?,
@@ -351,7 +391,7 @@ impl Parts {
         let (database, key) = (self.database, self.pager.key().clone());
         let clock = self.clock;
         let mut found = self.read(source, None).await?;
-        read_field_ttls(source, database, vec![(&key, &mut found)], clock).await?;
+        read_element_ttls(source, database, vec![(&key, &mut found)], clock).await?;
         Ok(found)
     }
 
@@ -361,15 +401,13 @@ impl Parts {
         source: &mut Source,
         mut page: Option<Reply>,
     ) -> Result<Found, Error> {
-        let (key, limit) = (self.pager.key().clone(), source.settings.limits.string_bytes);
+        let key = self.pager.key().clone();
         loop {
             if let Some(page) = page {
                 match self.pager.on_reply(&page, self.clock.now_ms()) {
                     Ok(()) => {}
                     Err(Failure::Gone) => return Ok(Found::Missing),
-                    Err(Failure::ElementTooLarge) => {
-                        return Ok(SkipReason::ElementTooLarge { limit }.into());
-                    }
+                    Err(Failure::Unsupported(reason)) => return Ok(reason.into()),
                     Err(Failure::UnexpectedReply) => {
                         return Err(Error::unexpected("a read of a collection", &page));
                     }
@@ -386,37 +424,48 @@ impl Parts {
     }
 }
 
-/// Adds the TTLs of their fields to the hashes.
-async fn read_field_ttls(
+/// Adds the TTLs of their fields to the hashes, and finds the sets whose members have any.
+async fn read_element_ttls(
     source: &mut Source,
     database: u32,
     mut all: Vec<(&Bytes, &mut Found)>,
     clock: Clock,
 ) -> Result<(), Error> {
-    let (mut indexes, mut commands) = (Vec::new(), Vec::new());
+    let (mut asked, mut commands) = (Vec::new(), Vec::new());
     for (index, (key, found)) in all.iter().enumerate() {
-        let (Found::Value(Value::Hash(fields))
-        | Found::Part(Part { entry: Entry { value: Value::Hash(fields), .. }, .. }, _)) = &**found
+        let (Found::Value(value) | Found::Part(Part { entry: Entry { value, .. }, .. }, _)) =
+            &**found
         else {
             continue;
         };
-        for fields in fields.chunks(MAX_PAGE_ELEMENTS).filter(|_| source.may_have_field_ttls) {
-            let mut command = command!["HPTTL", (*key).clone(), "FIELDS", fields.len().to_string()];
-            command.extend(fields.iter().map(|(name, _)| name.clone()));
-            indexes.push(index);
-            commands.push((*key, command));
+        let (name, keyword, elements) = match value {
+            Value::Hash(fields) if source.may_have_field_ttls => {
+                ("HPTTL", "FIELDS", fields.iter().map(|(name, _)| name.clone()).collect())
+            }
+            Value::Set(members) if source.status.infos().any(Info::may_have_member_ttls) => {
+                ("SPTTL", "MEMBERS", members.clone())
+            }
+            _ => continue,
+        };
+        for page in elements.chunks(MAX_PAGE_ELEMENTS) {
+            let start = command![name, (*key).clone(), keyword, page.len().to_string()];
+            asked.push((index, name));
+            commands.push((*key, [&start, page].concat()));
         }
     }
     let mut ttls = vec![Vec::new(); all.len()];
-    for (index, reply) in indexes.into_iter().zip(source.on_keys(database, &commands).await?) {
+    for ((index, name), reply) in asked.into_iter().zip(source.on_keys(database, &commands).await?)
+    {
         match reply {
             Reply::Array(replies) => ttls[index].extend(replies),
-            _ if reply.is_error(ErrorKind::UnknownCommand) => source.may_have_field_ttls = false,
-            _ => *all[index].1 = replaced("HPTTL", &reply)?,
+            _ if reply.is_error(ErrorKind::UnknownCommand) => {
+                source.may_have_field_ttls &= name != "HPTTL";
+            }
+            _ => *all[index].1 = replaced(name, &reply)?,
         }
     }
     for ((_, found), ttls) in all.into_iter().zip(ttls) {
-        found.add_field_ttls(&ttls, clock.now_ms());
+        found.add_element_ttls(&ttls, clock.now_ms());
     }
     Ok(())
 }
@@ -431,50 +480,4 @@ fn replaced(command: &'static str, reply: &Reply) -> Result<Found, Error> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn field_ttls_count_from_the_clusters_time_and_vanished_fields_are_left_out() {
-        let with_ttls = |ttls: [i64; 2]| {
-            let fields = ["a", "b"].map(|name| (Bytes::from(name), Bytes::new()));
-            let mut found = Found::Value(Value::Hash(fields.into()));
-            found.add_field_ttls(&ttls.map(Reply::Integer), 1_000);
-            if let Found::Value(value) = found { Some(value) } else { None }
-        };
-        let b = |expiry_ms| HashField { name: "b".into(), value: Bytes::new(), expiry_ms };
-        assert_eq!(with_ttls([-2, 5]), Some(Value::ExpiringHash(vec![b(Some(1_005))])));
-        assert_eq!(with_ttls([-2, -1]), Some(Value::Hash(vec![("b".into(), Bytes::new())])));
-        assert_eq!(with_ttls([-2, -2]), None);
-    }
-
-    #[test]
-    fn a_document_is_normalized_unless_it_is_gone_or_too_large() {
-        let found = |reply| whole_value(&Probe::Document(None), reply, 3).unwrap();
-        let normalized = found(Reply::Text("[ 1 ]".into()));
-        assert!(matches!(normalized, Found::Value(Value::Json(text)) if text == "[1]"));
-        assert!(matches!(found(Reply::Null), Found::Missing));
-        assert!(matches!(found(Reply::Oversized), Found::Unsupported(_)));
-    }
-
-    #[test]
-    fn groups_are_bounded_and_a_large_value_is_alone() {
-        let sizes = [1, MAX_GROUP_BYTES - 1, 0, 1, MAX_GROUP_BYTES + 1, 0, 1];
-        let groups = into_groups(sizes.map(|size| (Bytes::new(), Probe::String(size))));
-        assert_eq!(groups.iter().map(Vec::len).collect::<Vec<_>>(), [3, 1, 1, 2]);
-    }
-
-    #[test]
-    fn a_collection_is_alone_if_it_is_unmeasured_or_may_be_large_once_decompressed() {
-        let n_groups = |empty: Value, memory| {
-            into_groups((0..2).map(|_| (Bytes::new(), Probe::Collection(empty.clone(), memory))))
-                .len()
-        };
-        let memory = MAX_GROUP_BYTES / MAX_COMPRESSION_RATIO;
-        assert_eq!(n_groups(Value::Hash(Vec::new()), Some(memory)), 1);
-        assert_eq!(n_groups(Value::Hash(Vec::new()), None), 2);
-        assert_eq!(n_groups(Value::List(Vec::new()), Some(memory / 2)), 1);
-        assert_eq!(n_groups(Value::List(Vec::new()), Some(memory)), 2);
-        assert_eq!(n_groups(Value::Stream(Vec::new()), Some(memory)), 2);
-    }
-}
+mod tests;

@@ -135,8 +135,7 @@ impl Source {
             let replication_id = info.replication_id.clone();
             for _ in 0..MAX_REPLICA_CHAIN {
                 let Some(primary) = &info.primary else { break };
-                let server = self.server(primary).await?;
-                info = server.info().await?;
+                info = self.info(primary).await?;
             }
             // Offsets are comparable only within one replication history.
             if info.primary.is_some() || info.replication_id != replication_id {
@@ -160,14 +159,12 @@ impl Source {
     /// Asks every server which commands it has run, including the replicas of a cluster. Each gets
     /// a connection of its own, so that a failure does not affect the import.
     pub(crate) async fn usage(&mut self) -> Result<Usage, Error> {
-        let mut addresses = self.addresses();
-        if self.is_cluster {
-            let contact = self.contact.clone();
-            addresses.extend(status::replicas(&self.cluster_nodes(&contact).await?, &contact));
-        }
+        let addresses = [self.addresses(), self.cluster_replicas().await?].concat();
         let settings = &self.settings;
         let requests = stream::iter(addresses).map(|address| async move {
-            let reply = command_statistics(&address, settings).await.ok();
+            let ask = command!["INFO", "commandstats"];
+            let reply = async { Connection::open(&address, settings).await?.call(ask).await };
+            let reply = reply.await.ok();
             (address, reply)
         });
         let mut replies = requests.buffered(MAX_CONCURRENT_SERVERS);
@@ -176,6 +173,14 @@ impl Source {
             usage.add(address, reply.as_ref());
         }
         Ok(usage)
+    }
+
+    /// The working replicas of a Redis Cluster. Any other source has none.
+    pub(crate) async fn cluster_replicas(&mut self) -> Result<Vec<String>, Error> {
+        let Some(contact) = self.is_cluster.then(|| self.contact.clone()) else {
+            return Ok(vec![]);
+        };
+        Ok(status::replicas(&self.cluster_nodes(&contact).await?, &contact))
     }
 
     /// Returns the selected keys of one page of a server, and the cursor of the next page, if any.
@@ -207,8 +212,11 @@ impl Source {
 
     /// Reads the settings on which the source's applications may depend.
     pub(crate) async fn behavior(&mut self) -> Result<Behavior, Error> {
-        let infos = || self.status.servers.iter().map(|server| &server.info);
+        let infos = || self.status.infos();
         let mut behavior = Behavior {
+            version: infos().map(|info| info.version).min().unwrap_or_default(),
+            unknown_release: infos().find_map(|info| info.unknown_release.clone()),
+            importer: self.settings.user.clone(),
             is_cluster: self.is_cluster,
             has_valkey_dialect: infos().any(|info| info.has_valkey_dialect),
             flags: Some(Vec::new()),
@@ -304,8 +312,4 @@ pub(crate) fn scan_command(cursor: Bytes, only: &bulk::KeyPatterns) -> Command {
     let mut scan = command!["SCAN", cursor, "COUNT", BATCH_KEYS.to_string()];
     scan.extend(only.scan_pattern().into_iter().flat_map(|it| command!["MATCH", it]));
     scan
-}
-
-async fn command_statistics(address: &str, settings: &Settings) -> Result<Reply, Error> {
-    Connection::open(address, settings).await?.call(command!["INFO", "commandstats"]).await
 }

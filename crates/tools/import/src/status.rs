@@ -6,6 +6,15 @@ use std::ops::RangeInclusive;
 use bulk::DatabaseMap;
 use resp::redis::key_slot;
 
+/// The major and minor number of a release.
+pub(crate) type Version = [u32; 2];
+
+/// The newest releases of which all types and all state of a key are known.
+const NEWEST_KNOWN: [(&str, &str, Version); 2] =
+    [("Redis", "redis_version", [8, 12]), ("Valkey", "valkey_version", [9, 2])];
+/// The release candidates of Redis 8.12, which has brought TTLs of members and BLESS.
+const REDIS_8_12: Version = [8, 11];
+
 /// The fields of INFO that an import needs. Some managed services omit those about replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Info {
@@ -33,6 +42,14 @@ pub(crate) struct Info {
     pub(crate) policy: Option<String>,
     /// Whether the server's JSON commands, if it has any, are those of Valkey's module.
     pub(crate) has_valkey_dialect: bool,
+    /// The release of Redis that the server is, or is compatible with.
+    pub(crate) version: Version,
+    /// Names the server's release if it is newer than any that ringkv knows.
+    pub(crate) unknown_release: Option<String>,
+    /// Whether a key may have a mark against eviction. Asking needs a permission of its own.
+    pub(crate) may_have_marks: bool,
+    /// The addresses of its replicas, without clients that only read the stream, as an importer.
+    pub(crate) replicas: Vec<String>,
 }
 
 impl Info {
@@ -57,7 +74,21 @@ impl Info {
             text.lines().filter_map(|line| line.split_once(':')).collect();
         let field = |name: &str| fields.get(name).copied().unwrap_or_default();
         let has_module = |name: &str| text.contains(&format!("module:name={name},"));
+        let version = parse_version(field("redis_version"));
+        let unknown_release = NEWEST_KNOWN.iter().find_map(|(product, name, newest)| {
+            let found @ [major, minor] = parse_version(field(name));
+            (found > *newest).then(|| format!("{product} {major}.{minor}"))
+        });
+        let replica = |line: &str| {
+            let (_, address) = line.strip_prefix("slave")?.split_once(":ip=")?;
+            let (host, rest) = address.split_once(",port=")?;
+            rest.split(',').next().filter(|port| *port != "0").map(|port| join(host, port))
+        };
         Some(Self {
+            version,
+            unknown_release,
+            may_have_marks: version >= REDIS_8_12 && field("blessed_keys") != "0",
+            replicas: text.lines().filter_map(replica).collect(),
             run_id: field("run_id").to_owned(),
             is_cluster: field("cluster_enabled") == "1",
             is_loading: field("loading") == "1",
@@ -104,9 +135,19 @@ impl Info {
             && counters(self) == counters(before)
     }
 
+    pub(crate) fn may_have_member_ttls(&self) -> bool {
+        self.version >= REDIS_8_12
+    }
+
     fn n_keys(&self) -> u64 {
         self.keys.values().copied().fold(0, u64::saturating_add)
     }
+}
+
+/// Parses the start of a version such as `8.12.2`. What is not a number counts as 0.
+pub(crate) fn parse_version(text: &str) -> Version {
+    let mut numbers = text.split('.').map(|number| number.parse().unwrap_or(0));
+    [(); 2].map(|()| numbers.next().unwrap_or(0))
 }
 
 /// If INFO shows a server that cannot be a source, returns what it is, and the remedy.
@@ -160,16 +201,20 @@ impl Status {
 
     /// The selected databases that may have keys.
     pub(crate) fn databases(&self) -> BTreeSet<u32> {
-        self.servers.iter().flat_map(|server| server.info.keys.keys().copied()).collect()
+        self.infos().flat_map(|info| info.keys.keys().copied()).collect()
     }
 
     pub(crate) fn n_keys(&self) -> u64 {
         self.sum(|info| Some(info.n_keys()))
     }
 
+    pub(crate) fn infos(&self) -> impl Iterator<Item = &Info> {
+        self.servers.iter().map(|server| &server.info)
+    }
+
     /// Adds up a count over the servers that have it.
     pub(crate) fn sum(&self, count: impl Fn(&Info) -> Option<u64>) -> u64 {
-        self.servers.iter().filter_map(|server| count(&server.info)).fold(0, u64::saturating_add)
+        self.infos().filter_map(count).fold(0, u64::saturating_add)
     }
 }
 
@@ -270,6 +315,13 @@ mod tests {
         let servers =
             ["module:name=json,", "valkey_version:9", "valkey_version:9 module:name=ReJSON,"];
         assert_eq!(servers.map(|it| with_fields(it).has_valkey_dialect), [true, true, false]);
+    }
+
+    #[test]
+    fn only_a_later_minor_release_is_unknown() {
+        let releases = ["redis_version:8.12.9", "valkey_version:9.2.9", "redis_version:10.0.1"];
+        let found = releases.map(|it| with_fields(it).unknown_release);
+        assert_eq!(found, [None, None, Some("Redis 10.0".to_owned())]);
     }
 
     const NODES: &str = "\

@@ -12,8 +12,9 @@ const MAX_COMMANDS: usize = 1_000;
 const MAX_NAME_BYTES: usize = 128;
 /// What servers and Sentinel send for replication, and those of the importer's own commands that
 /// ringkv lacks.
-const IGNORED: &str = "acl|list client|pause client|unpause cluster|failover cluster|replicate \
-    cluster|syncslots failover psync replconf replicaof slaveof sync";
+const IGNORED: &str = "acl|list bitconvert bitroarop bless|get client|pause client|unpause \
+    cluster|failover cluster|replicate cluster|syncslots failover psync replconf replicaof slaveof \
+    spttl sync";
 
 /// What the source's servers have reported about their commands.
 #[derive(Debug, Default)]

@@ -92,6 +92,9 @@ fn a_database_must_not_evict_what_the_source_keeps() {
         (Some("allkeys-lfu"), Some(AllKeys), false, ""),
         (Some("allkeys-lru"), Some(KeysWithTtl), false, "--eviction 2=allkeys-lru"),
         (Some("allkeys-lru"), None, false, "--eviction 2=allkeys-lru"),
+        (Some("allkeys-lrm"), None, false, "--eviction 2=allkeys-lru (the nearest"),
+        (Some("volatile-lrm"), Some(AllKeys), true, "--eviction 2=volatile-lru (the nearest"),
+        (Some("eviction"), Some(AllKeys), false, "policy is unknown"),
         (None, Some(AllKeys), false, "policy is unknown"),
         (None, None, false, ""),
     ] {
@@ -110,6 +113,7 @@ fn users_unknown_flags_refusals_and_the_dialect_are_named() {
         Reply::Array(items.iter().map(|it| Reply::Text((*it).into())).collect())
     };
     let mut source = Behavior { has_valkey_dialect: true, ..server() };
+    source.unknown_release = Some("Valkey 10.0".to_owned());
     let users = [
         "user default on nopass ~* &* +@all",
         "user old off ~* +@all",
@@ -120,12 +124,11 @@ fn users_unknown_flags_refusals_and_the_dialect_are_named() {
     let text = warnings(&source);
     assert!(text.contains("imported: \"shop\";") && !text.contains("5e88"), "{text}");
     assert!(text.contains("flags \"o\"") && text.contains("Valkey's JSON"), "{text}");
+    assert!(text.contains("runs Valkey 10.0, which is newer"), "{text}");
     assert!(!User::parse(b"user default on nopass ~* +@all -keys").unwrap().is_plain_default);
 
-    let user = |number: usize| User { name: number.to_string(), ..User::default() };
-    source.users = Some((0..=MAX_LISTED_USERS).map(user).collect());
-    assert!(warnings(&source).contains("and 1 more;"));
-    source.users = Some((0..=MAX_USERS).map(user).collect());
+    source.users = Some((0..=MAX_USERS).map(|it| format!("user {it} on").into()).collect());
+    assert!(warnings(&source).contains("and 981 more;"));
     assert_eq!(source.survey(Plan::default()).users.unwrap().len(), MAX_USERS);
     source.add_replies(&array(&[]), &Reply::Error("NOPERM".to_owned()));
     let text = warnings(&source);
