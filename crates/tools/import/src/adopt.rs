@@ -32,6 +32,7 @@ impl Adoption<'_> {
                 }
                 Destination {
                     shared,
+                    users: cluster.call(0, resp::Command::new(&["ACL", "LIST"])).await.ok(),
                     values: cluster.settings().await?,
                     answering: cluster.answering_cluster(DatabaseSet::ALL).await?,
                     evictions: cluster.evictions(self.behavior.used).await,
