@@ -8,10 +8,12 @@ mod field_ttls;
 mod files;
 mod patterns;
 mod pause;
+mod recent;
 mod redis_cluster;
 mod safety;
 mod servers;
 mod settings;
+mod warnings;
 
 use std::time::Duration;
 

@@ -7,6 +7,7 @@ use e2e::redis_server::{Flavor, PASSWORD, RedisServer};
 use e2e::resp::Client;
 use e2e::scenario;
 
+use super::pause::{pausing, require_paused};
 use super::{
     await_reply, await_value, cut_over, import_of, require_contents, require_failure, run, target,
 };
@@ -122,5 +123,25 @@ fn a_cluster_is_followed_through_a_slot_migration_and_a_failover() -> Result<()>
         let expected = [("{a}1", "5"), ("{a}2", "6"), ("{b}1", "2"), ("{b}2", "2"), ("{c}1", "1")];
         let expected = expected.map(|(key, value)| ((0, key.into()), Record::string(value)));
         require_contents(&cluster, &Contents::from(expected)).await
+    }))
+}
+
+#[test]
+fn a_pause_holds_through_a_failover() -> Result<()> {
+    scenario(Box::pin(async {
+        if !Flavor::Redis.is_installed() {
+            return Ok(());
+        }
+        let (mut nodes, cluster) = tokio::try_join!(start_nodes(), target())?;
+        let [_, _, third, replica] = &mut nodes[..] else { unreachable!() };
+        run(&mut third.client, "SET {a}1 1").await?;
+        await_reply(&mut third.client, "CLUSTER NODES", |it| it.contains("slave")).await?;
+        await_reply(&mut replica.client, "DBSIZE", |it| it == "1").await?;
+        let _importer = import_of(&third.server).url(&cluster).arg("--follow").spawn()?;
+        await_value(&cluster, "{a}1", "1").await?;
+        pausing(&cluster, &third.server).json().await?;
+        run(&mut replica.client, "CLUSTER FAILOVER TAKEOVER").await?;
+        await_reply(&mut replica.client, "CLUSTER INFO", |it| it.contains("state:ok")).await?;
+        require_paused(&replica.server).await
     }))
 }

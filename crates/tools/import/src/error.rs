@@ -327,6 +327,19 @@ pub enum Error {
         .0.escape_debug()
     )]
     PauseRefused(String),
+    /// Sentinel takes a paused server for a failed one.
+    #[error(
+        "Sentinel monitors the source, and could answer a pause with a failover, so nothing was \
+         paused; stop the writers yourself and leave out --pause-source, or stop the Sentinels"
+    )]
+    PauseUnderSentinel,
+    /// A failover to one of the source's replicas would end the pause, for this reason.
+    #[error(
+        "the import has not finished, and goes on, because a pause must include every replica: \
+         {0}; if the source has failed over, follow its new primary, and otherwise give the user \
+         access to the replicas, or stop the writers yourself and leave out --pause-source"
+    )]
+    PauseIncomplete(String),
     /// The pause has ended before it was renewed.
     #[error(
         "the import has not finished, and goes on, because the pause of the source could not be \
