@@ -75,13 +75,7 @@ async fn read(
     worker: &Rc<Worker>,
 ) -> Result<(UsersRecord, Option<i64>), String> {
     let reply = call(&["RINGKV.GET", USERS_KEY], worker).await?;
-    match reply.as_slice() {
-        Some([Value::Bulk(Some(encoded)), Value::Integer(version), _]) => {
-            Ok((known.decode_next(encoded).ok_or(UNREADABLE)?, Some(*version)))
-        }
-        _ if reply.is_null() => Ok((UsersRecord::default(), None)),
-        _ => Err(UNREADABLE.to_owned()),
-    }
+    Ok(known.decode_reply(&reply).ok_or(UNREADABLE)?)
 }
 
 async fn call(words: &[&str], worker: &Rc<Worker>) -> Result<Value, String> {
@@ -145,12 +139,14 @@ async fn change(command: &Command, worker: &Rc<Worker>) -> CommandResult {
         let (record, version) = read(&accounts.stored.record(), worker).await?;
         let directory = Directory { stored: Arc::clone(&record.users), ..accounts.directory() };
         let (changes, reply) = acl::change(command, &directory, accounts.no_password())?;
+        // A restore takes the record as evidence that the cluster has had users.
+        if changes.is_empty() && version.is_none() {
+            return Ok(reply);
+        }
         // Even without a change, the announcement may have failed the last time.
         let encoded = record.encode_with(&changes, thread.clock.unix_micros())?;
-        let version = version.map(|version| version.to_string());
-        let mut words = vec!["RINGKV.PUT", USERS_KEY, &encoded];
-        words.extend(version.as_ref().map_or(vec!["IFNONE"], |version| vec!["IFMATCH", version]));
-        let written = call(&words, worker).await?;
+        let put = UsersRecord::put(&encoded, version);
+        let written = (worker.call_in)(MARKER_DATABASE, put, worker).await?;
         if written.as_slice().and_then(<[Value]>::first) == Some(&Value::Integer(1)) {
             let is_partial = thread.request(Request::StoredUsers(encoded)).await.is_partial;
             return if is_partial { Err(NOT_EVERYWHERE.into()) } else { Ok(reply) };

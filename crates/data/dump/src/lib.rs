@@ -5,4 +5,4 @@ mod intents;
 mod page;
 
 pub use intents::apply_intents;
-pub use page::{PageError, read_page};
+pub use page::{PageError, read_page, read_users};

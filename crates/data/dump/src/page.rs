@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use commands::{CommandError, Elements};
 use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part, Value};
-use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE};
-use ring::{PageRange, Point, RingRange};
+use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE, USERS_KEY};
+use ring::{KeyHash, PageRange, Point, RingRange};
 use router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
-use shard_api::{PageQuery, SnapshotPage};
+use shard_api::{PageQuery, SnapshotPage, UsersRecord};
 use store::{FieldExpiry, Kind, Record, RecordKey, Snapshot, StoreError};
 
 /// A page ends at the first new point or part after it has reached this size.
@@ -39,6 +39,9 @@ pub enum PageError {
 
 /// Reads the first page of the records in `ranges` that `query` selects and that are live at
 /// `now_ms`. The ranges must be sorted and disjoint. Blocks on disk reads.
+///
+/// The stored users have password hashes, and readers copy pages into exports. So they are only in
+/// the page that selects just [their point](UsersRecord::point), as a string of their database.
 pub fn read_page(
     snapshot: &Snapshot,
     ranges: &[RingRange],
@@ -49,9 +52,14 @@ pub fn read_page(
     let from = query.from.unwrap_or(Point::MIN);
     let last = query.to.map_or(Some(Point::MAX), Point::previous);
     let wanted = last.and_then(|last| RingRange::new(from, last));
-    let ranges = ranges.iter().filter_map(|range| range.intersection(&wanted?));
+    let mut ranges = ranges.iter().filter_map(|range| range.intersection(&wanted?)).peekable();
     let fragment = Fragment::with_capacity(MAX_PAGE_BYTES + SPARE_BYTES);
     let mut page = Page { snapshot, fragment, n_keys: 0, scanned_bytes: 0, offset: 0 };
+    if Some(from) == last && from == UsersRecord::point() && ranges.peek().is_some() {
+        let (database, key) = (MARKER_DATABASE.into(), USERS_KEY.as_bytes());
+        page.fragment.put_string(database, key, None, &read_users(snapshot)?);
+        return Ok(page.finish(None));
+    }
     let mut previous = None;
     for entry in ranges.flat_map(|range| scan(snapshot, range)) {
         let (key, record) = entry?;
@@ -101,6 +109,13 @@ pub fn read_page(
     }
     page.offset = 0;
     Ok(page.finish(None))
+}
+
+/// Reads the encoded [`UsersRecord`], which is empty if there has been none. Blocks on disk reads.
+pub fn read_users(snapshot: &Snapshot) -> Result<Bytes, StoreError> {
+    let hash = KeyHash { database: MARKER_DATABASE, ..KeyHash::default() };
+    let record = snapshot.get(&RecordKey::of(hash, USERS_KEY.as_bytes()))?;
+    Ok(record.and_then(|record| record.value).unwrap_or_default())
 }
 
 /// Scans a range, but leaves out most pages of large collections. They are read through their head.

@@ -129,12 +129,14 @@ impl<'a> Creation<'a> {
             snapshot.info().cluster_name.as_deref(),
             self.options.namespace.as_deref(),
         )?;
+        let users = cluster.users_in(&snapshot).await?;
         let pause = Duration::from_micros(snapshot.info().pause_us);
         let new_id = u64::from_le_bytes(random());
         let lineage = stored::establish(cluster, snapshot.info(), new_id, self.progress).await?;
         let key = self.options.key.as_ref();
-        let draft =
+        let mut draft =
             Draft::new(self.storage, snapshot.info(), lineage, snapshot.is_during_import(), key)?;
+        draft.set_users(&users)?;
         self.unfinished = Some(draft.path().clone());
         let read_page =
             async |shard: &str, from, max_bytes| snapshot.page(shard, from, None, max_bytes).await;

@@ -23,6 +23,7 @@ mod restore;
 mod settings;
 mod states;
 mod storage;
+mod users;
 
 pub use catalog::{Selector, list, prune};
 pub use census::Cohort;
@@ -41,6 +42,7 @@ pub use read::verify;
 pub use restore::{RestoreOptions, Restored, has_nothing_to_restore, require_no_backup, restore};
 pub use states::existing_states;
 pub use storage::{Environment, Storage, StorageOptions};
+pub use users::restore_users;
 
 #[cfg(test)]
 mod tests;

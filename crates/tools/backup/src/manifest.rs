@@ -35,6 +35,8 @@ pub(crate) const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 /// Applies both before and after compression. It leaves room for a value of 255 MiB, which is the
 /// largest that a cluster can be configured to accept.
 pub(crate) const MAX_CHUNK_BYTES: u64 = 288 << 20;
+/// The name to which the encryption of [`Manifest::users`] is bound. No chunk has it.
+pub(crate) const USERS: &str = "users";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
@@ -57,6 +59,10 @@ pub(crate) struct Manifest {
     /// The accepted losses. Release 0.5.0 and earlier record none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) losses: Option<Vec<AcceptedLoss>>,
+    /// The record of the stored users, encrypted if the chunks are, in base64. Release 0.6.0 and
+    /// earlier record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) users: Option<String>,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) shards: Vec<Shard>,
 }

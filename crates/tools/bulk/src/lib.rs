@@ -22,6 +22,7 @@ mod patterns;
 mod progress;
 mod settings;
 mod snapshot;
+mod users;
 mod write;
 
 pub use archive::LogPage;
@@ -41,6 +42,7 @@ pub use progress::{Progress, Reading};
 pub use rdb::Dialect;
 pub use settings::SourceSettings;
 pub use snapshot::{Page, Position, Snapshot, wait_for_snapshots_to_end};
+pub use users::UserPolicy;
 
 /// The remedies for a database that should not answer CLUSTER, the less disruptive one first.
 pub const MAKE_STANDALONE: &str = "add its database with CONFIG SET standalone-databases; if that \

@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use resp::redis::{MARKER_DATABASE, USERS_KEY};
+use resp::{Command, Value};
+use ring::{KeyHash, Point};
+
 use super::{Account, NoPassword, Users, is_valid_name, parse_acl_line};
 
 /// The maximum size of the record, in bytes. It holds several thousand users.
@@ -25,6 +29,32 @@ pub struct UsersRecord {
 impl UsersRecord {
     /// The first line is at most this long, in bytes.
     pub const MAX_HEADER_BYTES: usize = PREFIX.len() + 21;
+
+    /// Where the record is stored, whatever the cluster's settings.
+    pub fn point() -> Point {
+        KeyHash { database: MARKER_DATABASE, ..KeyHash::default() }.point(USERS_KEY.as_bytes())
+    }
+
+    /// The command that stores an encoded record, if the key still has this version or none.
+    pub fn put(encoded: &str, version: Option<i64>) -> Command {
+        match version {
+            Some(it) => {
+                Command::new(&["RINGKV.PUT", USERS_KEY, encoded, "IFMATCH", &it.to_string()])
+            }
+            None => Command::new(&["RINGKV.PUT", USERS_KEY, encoded, "IFNONE"]),
+        }
+    }
+
+    /// Like [`Self::decode_next`], for the reply to RINGKV.GET. Also returns the version of the key,
+    /// if that exists.
+    pub fn decode_reply(&self, reply: &Value) -> Option<(Self, Option<i64>)> {
+        match reply.as_slice() {
+            Some([Value::Bulk(Some(encoded)), Value::Integer(version), _]) => {
+                Some((self.decode_next(encoded)?, Some(*version)))
+            }
+            _ => reply.is_null().then(Default::default),
+        }
+    }
 
     /// Reads the revision from the start of a record, which is empty if there is none. Returns
     /// `None` for another format.

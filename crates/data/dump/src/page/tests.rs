@@ -98,6 +98,24 @@ fn a_page_has_the_live_records_and_scripts_but_no_internal_state() {
 }
 
 #[test]
+fn the_users_are_only_in_the_page_that_selects_just_their_point() {
+    let point = UsersRecord::point();
+    let page = |snapshot: &Snapshot, ranges: &[RingRange], to| {
+        Vec::from_iter(all_pages(snapshot, ranges, point, to).iter().flat_map(items))
+    };
+    let users = |record: &'static str| {
+        let value = Value::String(record.into());
+        [Item::Entry(Entry { database: 18, key: USERS_KEY.into(), expiry_ms: None, value })]
+    };
+    let snapshot = snapshot_of(&[put(key(18, USERS_KEY), Kind::String, b"hashes", None)]);
+    assert_eq!(items(&first_page(&snapshot).unwrap()), []);
+    assert_eq!(page(&snapshot, &[RingRange::FULL], None), []);
+    assert_eq!(page(&snapshot, &[], point.next()), []);
+    assert_eq!(page(&snapshot, &[RingRange::FULL], point.next()), users("hashes"));
+    assert_eq!(page(&snapshot_of(&[]), &[RingRange::FULL], point.next()), users(""));
+}
+
+#[test]
 fn pages_cover_the_requested_part_of_the_ranges_exactly_once() {
     let (all, value) = (sorted_keys(40), vec![b'v'; MAX_PAGE_BYTES / 8]);
     let puts = all.iter().map(|key| put(key.clone(), Kind::String, &value, None));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use engine::{Change, DiskEngine, Engine, OnFailure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ring::RingRange;
-use shard_api::{ClusterSnapshot, PageQuery, ShardSnapshot, SnapshotPage};
+use shard_api::{ClusterSnapshot, PageQuery, ShardSnapshot, SnapshotPage, UsersRecord};
 use shell::blocking;
 use store::{Durability, Snapshot, StoreConfig};
 use tempfile::TempDir;
@@ -79,7 +79,10 @@ pub(crate) async fn rebuild(
     let path = BackupPath { id, cluster_id: archive.path.cluster_id.clone() };
     let omits_keys = matches!(selection, Selection::Keys(..)) || only_shard.is_some();
     let rebuilt = Rebuilt { storage, path, omits_keys, directory };
-    if rebuilt.storage.files(&rebuilt.path.directory()).await?.contains_key(MANIFEST) {
+    // Release 0.6.0 has left the stored users out of what it put into the cache.
+    if rebuilt.storage.files(&rebuilt.path.directory()).await?.contains_key(MANIFEST)
+        && catalog::read_manifest(&rebuilt.storage, &rebuilt.path).await?.0.users.is_some()
+    {
         return Ok(rebuilt);
     }
     catalog::delete(&rebuilt.storage, &rebuilt.path).await?;
@@ -182,6 +185,7 @@ impl Replay<'_> {
         let total = self.recipe.files().map(|(_, segment)| segment.raw_bytes).sum();
         self.progress.set_phase("replaying", Some(total));
         let empty = draft.fork();
+        draft.set_users(&[])?;
         let copies = stream::iter(shards.iter().enumerate()).map(|(index, shard)| {
             let directory = to.directory.path().join(format!("store-{index}"));
             Box::pin(self.copy_shard(empty.fork(), index, shard, directory))
@@ -213,6 +217,9 @@ impl Replay<'_> {
         let on_failure: OnFailure = Arc::new(|_| ());
         let engine = DiskEngine::open(&directory, SCRATCH_STORE, &on_failure).map_err(failed)?;
         let store = Arc::new(self.replay(shard, Arc::new(engine)).await?);
+        if store.ranges.iter().any(|range| range.contains(UsersRecord::point())) {
+            draft.set_users(&dump::read_users(&store.snapshot).map_err(failed)?)?;
+        }
         let read_page = async |_: &str, from, _| {
             let store = Arc::clone(&store);
             blocking::run(move || store.page(from)).await?

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use engine::{Change, ColumnFamily};
 use resp::redis::DATABASES;
 use ring::{DatabaseSet, PAGE_DATABASE, Point, RangeSet, RingRange, SLOTS};
+use shard_api::UsersRecord;
 use store::{RecordHeader, RecordKey, TransactionRecord, TransactionRecordKind};
 
 use super::point::{RestorePoint, Source};
@@ -14,10 +15,12 @@ use super::point::{RestorePoint, Source};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
     All,
-    /// These databases, and the scripts and libraries, which any shard may have.
+    /// These databases, and the scripts, libraries and users, which any shard may have.
     Databases(DatabaseSet),
     /// The keys with these names in these databases.
     Keys(DatabaseSet, BTreeSet<Vec<u8>>),
+    /// The stored users.
+    Users,
 }
 
 impl Selection {
@@ -33,7 +36,11 @@ impl Selection {
 
     /// The part of the ring to read. A key's pages and intents are in its slot.
     pub(super) fn ranges(&self, source: &Source) -> RangeSet {
-        let Self::Keys(databases, names) = self else { return RangeSet::full() };
+        let (databases, names) = match self {
+            Self::All | Self::Databases(_) => return RangeSet::full(),
+            Self::Users => return RangeSet::from(vec![UsersRecord::point().slot()]),
+            Self::Keys(databases, names) => (databases, names),
+        };
         let mut slots = Vec::new();
         for database in databases.iter() {
             let keys = names.iter().flat_map(|name| source.record_keys(database, name));
@@ -109,7 +116,7 @@ impl<'a> Filter<'a> {
                 return is_applied;
             }
             match selection {
-                Selection::All => true,
+                Selection::All | Selection::Users => true,
                 Selection::Keys(databases, names) => match key.database() {
                     Some(database @ ..DATABASES) => {
                         databases.contains(database) && names.contains(key.key())

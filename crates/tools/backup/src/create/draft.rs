@@ -22,13 +22,13 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT, Reservation};
 use crate::chunk::{self, Pages};
-use crate::crypto::{Cipher, Hex256, Key};
+use crate::crypto::{Cipher, Hex256, Key, NONCE_BYTES};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
 use crate::lineage::Lineage;
 use crate::loss;
 use crate::manifest::{
-    BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard, format_of,
+    BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard, USERS, format_of,
 };
 use crate::read::Backup;
 use crate::storage::Storage;
@@ -102,6 +102,7 @@ impl<'a> Draft<'a> {
             cohorts: None,
             settings: None,
             losses: loss::listed(snapshot),
+            users: None,
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
             shards: shards.collect(),
         };
@@ -115,6 +116,17 @@ impl<'a> Draft<'a> {
         self
     }
 
+    /// Adds the encoded record of the stored users.
+    pub(crate) fn set_users(&mut self, record: &[u8]) -> Result<(), Error> {
+        let mut bytes = record.to_vec();
+        if let Some(cipher) = &self.0.cipher {
+            bytes.splice(..0, random::<NONCE_BYTES>());
+            cipher.encrypt(USERS, &mut bytes)?;
+        }
+        self.0.manifest.users = Some(data_encoding::BASE64.encode(&bytes));
+        Ok(())
+    }
+
     /// A copy of a draft without chunks, which can store some shards while others do the rest.
     pub(crate) fn fork(&self) -> Self {
         let Backup { storage, ref manifest, ref cipher } = self.0;
@@ -125,6 +137,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn join(&mut self, fork: Self) {
         let manifest = &mut self.0.manifest;
         manifest.format = manifest.format.max(fork.0.manifest.format);
+        manifest.users = fork.0.manifest.users.or(manifest.users.take());
         for (shard, stored) in manifest.shards.iter_mut().zip(fork.0.manifest.shards) {
             shard.chunks.extend(stored.chunks);
         }

@@ -34,6 +34,7 @@ fn manifest(key: Option<&Key>) -> Manifest {
         cohorts: None,
         settings: None,
         losses: None,
+        users: None,
         encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt: SALT }),
         shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
     }
