@@ -49,7 +49,10 @@ pub(crate) struct RestoreArgs {
     /// Restore only the keys that this shard held; a timestamp in a gap means the point before it
     #[arg(long, value_name = "NAME")]
     shard: Option<String>,
-    /// Replace keys that exist in the cluster
+    /// Restore no keys, but the users of ACL SETUSER that match this glob pattern; can be repeated
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = KEY_OPTIONS)]
+    only_users: Vec<String>,
+    /// Replace keys that exist in the cluster, or users with --only-users
     #[arg(long)]
     overwrite: bool,
     /// Give keys the TTLs that they had at the time of the backup, even if they have since expired
@@ -78,6 +81,9 @@ pub(crate) struct RestoreArgs {
     job: JobArgs,
 }
 
+const KEY_OPTIONS: [&str; 6] =
+    ["only", "shard", "db", "replace_libraries", "if_exists", "fail_if_exists"];
+
 const EXAMPLES: &str = "\
 Examples:
   ringkv restore /mnt/backups
@@ -85,6 +91,7 @@ Examples:
   ringkv restore /mnt/backups --id latest --only 'user:*'    bring deleted keys back
   ringkv restore /mnt/backups --id latest --overwrite        also undo changes to keys
   ringkv restore /mnt/backups --db 0:5                       restore database 0 as database 5
+  ringkv restore /mnt/backups --id latest --only-users shop  bring a user of ACL SETUSER back
   ringkv restore /mnt/backups --at '2026-03-14 14:02 UTC'    needs `ringkv backup --follow`
   ringkv restore /mnt/backups --before-flush --db 0 --only '*'
   ringkv restore /mnt/backups --shard kv-1 --at '2026-03-14 14:02 UTC'
@@ -131,6 +138,17 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
     let storage = args.storage.open(&args.location)?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     let options = args.options()?;
+    if !args.only_users.is_empty() {
+        let patterns = bulk::KeyPatterns::new(args.only_users.clone());
+        let work = backup::restore_users(&cluster, &storage, &options, &patterns, &progress);
+        let work = args.job.with_timeout(&storage, Box::pin(work));
+        let (id, users) = with_progress(&progress, work).await?;
+        let text = format!("restored {} from {id}\n", humanize::plural(users.len() as u64, "user"));
+        return Ok((
+            json!({"id": id, "users": users, "warnings": progress.reading().warnings}),
+            text,
+        ));
+    }
     let may_skip = args.if_exists
         && matches!(args.id, None | Some(Selector::Latest))
         && matches!(options.moment, None | Some(Moment::Latest));

@@ -33,6 +33,7 @@ mod roles;
 mod settings;
 mod side_effects;
 mod signals;
+mod stored_users;
 mod tls_options;
 mod usage;
 mod variables;

@@ -62,6 +62,7 @@ impl Run<'_> {
         .await?;
         let settings = Box::pin(self.adopt_before_keys(inventory, occupancy)).await?;
         Box::pin(self.load_libraries()).await?;
+        Box::pin(self.backup.load_users(self.cluster, self.options, self.progress)).await?;
         Ok(settings)
     }
 
