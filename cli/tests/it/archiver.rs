@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::Value;
 use shell::clock::{Clock as _, SystemClock};
@@ -42,6 +43,18 @@ impl Archiver {
             }
         };
         tokio::time::timeout(TIMEOUT, found).await.expect(kind)
+    }
+
+    /// Waits for a point that has all changes so far. An idle cluster gets only one point a minute,
+    /// and the cut with the last change may precede this call. So this keeps changing database 15.
+    pub(crate) async fn point_with_changes(&mut self, cluster: &Cluster) -> Value {
+        let mut point = std::pin::pin!(self.next("point"));
+        loop {
+            if let Ok(point) = tokio::time::timeout(Duration::from_millis(200), &mut point).await {
+                return point;
+            }
+            cluster.send_commands("SELECT 15\r\nMULTI\r\nSET busy 1\r\nDEL busy\r\nEXEC");
+        }
     }
 
     /// Asks it to stop, and then to give up. Returns its error output.
@@ -117,7 +130,7 @@ async fn a_restore_point_has_the_settings_of_each_database() {
     let mut archiver = Archiver::start(&source);
     archiver.next("point").await;
     source.send_commands("CONFIG SET json-documents@3 no\r\nSELECT 3\r\nSET a 1");
-    let point = archiver.next("point").await;
+    let point = archiver.point_with_changes(&source).await;
     archiver.child.kill().await.unwrap();
     let (saved, id) = (source.dir.path().join("saved"), point["id"].as_str().unwrap());
     run(&target, &format!("restore {} --id {id} --db 3:4 --scratch-dir scratch", saved.display()));
