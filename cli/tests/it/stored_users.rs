@@ -166,10 +166,10 @@ async fn a_restore_point_has_the_users_of_its_own_time() {
     let mut archiver = Archiver::start(&cluster);
     archiver.next("point").await;
     cluster.send_commands(CREATE);
-    let point = archiver.next("point").await;
+    let point = archiver.point_with_changes(&cluster).await;
     cluster
         .send_commands("ACL DELUSER ops\r\nACL SETUSER shop resetpass >new\r\nACL SETUSER later");
-    archiver.next("point").await;
+    archiver.point_with_changes(&cluster).await;
     drop(archiver);
     let id = point["id"].as_str().unwrap();
     let restore =

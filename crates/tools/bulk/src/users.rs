@@ -111,13 +111,13 @@ impl Cluster {
         Ok(left_out.is_empty())
     }
 
-    /// Sets the users that nobody has changed since `before`. Returns the cluster's refusal, if any.
+    /// Sets the users that nobody has changed since `before`. Returns any refusal.
     async fn store_users(
         &self,
         before: &UsersRecord,
         changes: &[(&str, Option<Account>)],
     ) -> Result<Option<String>, Error> {
-        // Deleting nobody fails if the cluster may have no users, and brings all routers up to date.
+        // Deleting nobody fails if the cluster may not have users, and updates all routers.
         let announce = || Command::new(&["ACL", "DELUSER", "(nobody, for a restore)"]);
         if let Some(refusal) = refusal(&self.pipeline(0, &[announce()]).await?) {
             return Ok(Some(refusal));
@@ -164,7 +164,7 @@ fn list(names: &[&str]) -> String {
 mod previous {
     use super::{Bytes, Cluster, Command, Error, MARKER_DATABASE, USERS_KEY};
 
-    /// A shard of release 0.6.0 leaves the users out of a snapshot, so they are read a moment later.
+    /// A shard of release 0.6.0 leaves the users out of a snapshot, so they are read just after.
     pub(super) async fn users_now(cluster: &Cluster) -> Result<Bytes, Error> {
         let reply = cluster.call(MARKER_DATABASE, Command::new(&["GET", USERS_KEY])).await?;
         Ok(reply.as_bytes().cloned().unwrap_or_default())

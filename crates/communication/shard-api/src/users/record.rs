@@ -45,8 +45,8 @@ impl UsersRecord {
         }
     }
 
-    /// Like [`Self::decode_next`], for the reply to RINGKV.GET. Also returns the version of the key,
-    /// if that exists.
+    /// Like [`Self::decode_next`], for the reply to RINGKV.GET. Also returns the version of the
+    /// key, if that exists.
     pub fn decode_reply(&self, reply: &Value) -> Option<(Self, Option<i64>)> {
         match reply.as_slice() {
             Some([Value::Bulk(Some(encoded)), Value::Integer(version), _]) => {
