@@ -218,7 +218,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     }
     let length = result.len();
     if length > 0 {
-        ctx.keyspace.put(target, result.into(), None);
+        crate::put_string(ctx, target, result.into(), None)?;
     } else if ctx.exists(target)? {
         ctx.keyspace.remove(target);
     }

@@ -19,7 +19,7 @@ use super::collection::Collection;
 use super::hash::tree;
 use super::{
     CommandError, CommandResult, Context, Entry, Kind, NOT_AN_INTEGER, RAISE_VALUE_LIMIT, Reply,
-    SYNTAX_ERROR, Value, hash, parse_integer, whole_string,
+    SYNTAX_ERROR, Value, hash, parse_integer, put_string, whole_string,
 };
 
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
@@ -122,7 +122,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     let is_small =
         n_bytes <= hash::MAX_BYTES && !hash::should_be_collection(ctx, value.n_elements(), n_bytes);
     match value {
-        rdb::Value::String(bytes) => ctx.put_unless_expired(bytes, expiry_ms),
+        rdb::Value::String(bytes) => put_string(ctx, ctx.key, bytes, expiry_ms)?,
         rdb::Value::Json(text) => store_document(ctx, &text, expiry_ms)?,
         rdb::Value::Hash(fields) if is_small && remainder.is_none() => {
             let value = Value { kind: Kind::Hash, bytes: hash::encode(&fields) };

@@ -5,7 +5,7 @@ use resp::redis::parse_database;
 use resp::{Command, is_keyword};
 
 use super::collection::{self, relocate};
-use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR};
+use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, put_string};
 
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
@@ -80,11 +80,17 @@ fn copy_record(
     let keeps_pages = !keep_source && ctx.key.point().slot() == destination.point().slot();
     if entry.kind == Kind::PagedString && !keeps_pages {
         let max_bytes = collection::MAX_COPIED_BYTES;
-        entry = match collection::flatten(ctx.keyspace, ctx.key, entry.clone(), max_bytes)? {
-            Some(flat) => flat,
-            // As one record, it is exempt from the limit on copying collections.
-            None => ctx.ordinary_string(entry)?,
+        let Some(flat) = collection::flatten(ctx.keyspace, ctx.key, entry.clone(), max_bytes)?
+        else {
+            // The limit on values bounds it, so it is exempt from that on copying collections.
+            let whole = ctx.ordinary_string(entry)?;
+            put_string(ctx, destination, whole.value, whole.expiry_ms)?;
+            if !keep_source {
+                ctx.keyspace.remove(ctx.key);
+            }
+            return Ok(CopyOutcome::Copied);
         };
+        entry = flat;
     }
     if keep_source {
         collection::copy(ctx.keyspace, ctx.key, entry, destination)?;

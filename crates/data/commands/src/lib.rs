@@ -39,7 +39,7 @@ use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, p
 use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
-use stored_string::whole_string;
+use stored_string::{put_string, whole_string};
 
 pub use available::count_available;
 pub use chunk::{Chunk, ChunkKind};
@@ -53,6 +53,7 @@ pub use hash::ttl::{ExpiredFields, expire_fields};
 pub use keys::destination;
 pub use object::KeyAccess;
 pub use resp::commands::{Change, Growth};
+pub use stored_string::stored_string_bytes;
 
 /// The remedy in every error about the size of a value.
 const RAISE_VALUE_LIMIT: &str = "raise --max-value-bytes";

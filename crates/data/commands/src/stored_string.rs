@@ -118,6 +118,47 @@ impl StoredString {
     }
 }
 
+/// Replaces whatever `key` holds with a whole string, which is paged if it is sparse. Removes the
+/// key if the expiry is in the past.
+#[inline]
+pub(crate) fn put_string(
+    ctx: &mut Context<'_>,
+    key: &RecordKey,
+    value: Bytes,
+    expiry_ms: Option<u64>,
+) -> Result<(), CommandError> {
+    if ctx.is_past(expiry_ms) {
+        ctx.keyspace.remove(key);
+    } else if value.len() >= MIN_PAGED_BYTES
+        && ctx.pages_strings
+        && client_database(key).is_some()
+        && sparse_bytes(&value).is_some()
+    {
+        PagedString::put(ctx, key, &value, expiry_ms)?;
+    } else {
+        ctx.keyspace.put(key, value.into(), expiry_ms);
+    }
+    Ok(())
+}
+
+/// Approximately how many bytes a string takes once SET or RESTORE has written it. A sparse one
+/// takes less than its length, from cluster version 0.6 on.
+pub fn stored_string_bytes(value: &[u8]) -> usize {
+    (value.len() >= MIN_PAGED_BYTES).then(|| sparse_bytes(value)).flatten().unwrap_or(value.len())
+}
+
+/// The size of a string's pages, if it is mostly zeros and they are smaller than the string. For
+/// ordinary data, this looks at two bytes of each chunk.
+#[cold]
+fn sparse_bytes(value: &[u8]) -> Option<usize> {
+    let n_entry_bytes = PagedString::entry_bytes(value);
+    let n_page_bytes = n_entry_bytes + n_entry_bytes / OVERHEAD_DIVISOR;
+    let half = value.len() / 2;
+    let is_mostly_zeros =
+        || n_entry_bytes < half || value.iter().filter(|byte| **byte != 0).count() < half;
+    (n_page_bytes < value.len() && is_mostly_zeros()).then_some(n_page_bytes)
+}
+
 /// Returns the whole string whose record has been read from `key`. Fails if that has another type.
 #[inline]
 pub(crate) fn whole_string(

@@ -10,7 +10,7 @@ use super::expiry::{
 use super::stored_string::WholeStrings;
 use super::{
     CommandError, CommandResult, Context, Entry, Reply, SYNTAX_ERROR, keys, parse_integer,
-    whole_string,
+    put_string, whole_string,
 };
 
 const NO_DIGESTS: &str = "ERR ringkv does not support IFDEQ and IFDNE; use IFEQ or IFNE";
@@ -125,7 +125,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
     let is_conditional = options.only_absent || options.only_present;
     let reads_value = options.get || options.comparison.is_some();
     if !is_conditional && !reads_value && !options.keep_ttl {
-        ctx.put_unless_expired(value, expiry_ms);
+        put_string(ctx, ctx.key, value, expiry_ms)?;
         return Ok(Reply::Ok);
     }
     let returned = if reads_value { ctx.get_string()? } else { None };
@@ -135,7 +135,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
         || options.comparison.is_some_and(|comparison| !comparison.holds(ctx, returned.as_ref()));
     if !refused {
         let kept = old.and_then(|header| header.expiry_ms).filter(|_| options.keep_ttl);
-        ctx.put_unless_expired(value, expiry_ms.or(kept));
+        put_string(ctx, ctx.key, value, expiry_ms.or(kept))?;
     }
     Ok(match (options.get, refused) {
         (true, _) => Reply::value(returned),

@@ -217,7 +217,7 @@ pub enum Kind {
     ExpiringHash = 7,
     /// A JSON document, stored as compact, normalized text.
     Json = 8,
-    /// A long string that is stored as a tree, because a part of it has changed.
+    /// A long string that is stored as a tree, because it is sparse or a part of it has changed.
     PagedString = 9,
 }
 

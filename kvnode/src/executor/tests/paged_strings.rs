@@ -8,7 +8,8 @@ use super::*;
 impl Fixture {
     fn kind(&mut self, key: &str) -> Option<Kind> {
         self.sync();
-        self.stored(key).map(|record| record.kind)
+        let key = RecordKey::of(serving().key_hash(0), key.as_bytes());
+        self.store.get(&key).unwrap().map(|record| record.kind)
     }
 
     /// A shard of a cluster whose upgrade has not been finalized.
@@ -204,6 +205,68 @@ fn zeros_take_no_space() {
         shard.call(&format!("SETBIT s {} 0", bit * 399_999));
     }
     assert!(shard.reply("GET s") == Reply::Bulk(vec![0; 999_998].into()));
+}
+
+/// A string of 100 chunks. The first `n_chunks` have `n_bytes` letters, `step` bytes apart.
+fn pattern(n_chunks: usize, n_bytes: usize, step: usize) -> Vec<u8> {
+    let mut value = vec![0; 400_000];
+    for chunk in value.chunks_mut(4_000).take(n_chunks) {
+        chunk.iter_mut().step_by(step).take(n_bytes).for_each(|byte| *byte = b'x');
+    }
+    value
+}
+
+#[test]
+fn a_whole_string_is_paged_if_it_is_mostly_zeros_and_that_saves_space() {
+    for (value, is_sparse) in [
+        (pattern(0, 0, 1), true),
+        (pattern(100, 1, 1), true),
+        (pattern(100, 4, 1_000), true),
+        (pattern(49, 4_000, 1), true),
+        (pattern(51, 4_000, 1), false),
+        (pattern(100, 2, 3_999), false),
+        (vec![0; 16 << 10], true),
+        (vec![0; (16 << 10) - 1], false),
+    ] {
+        let n_bytes = commands::stored_string_bytes(&value);
+        assert_eq!(n_bytes < value.len(), is_sparse, "{n_bytes}");
+        for (mut shard, may_page) in
+            [(Fixture::new(), true), (Fixture::before_finalization(), false)]
+        {
+            shard.call_command(&Command::new(&[&b"SET"[..], b"s", &value, b"PX", b"7"]));
+            shard.sync();
+            shard.call_command(&Command::new(&[&b"SET"[..], b"{s}new", &value, b"NX"]));
+            shard.sync();
+            let Reply::Bulk(payload) = shard.reply("DUMP s") else { panic!("no payload") };
+            shard.call_command(&Command::new(&[&b"RESTORE"[..], b"{s}restored", b"7", &payload]));
+            shard.sync();
+            shard.call("BITOP AND {s}and s {s}new");
+            let kind = if is_sparse && may_page { Kind::PagedString } else { Kind::String };
+            for (key, ttl) in [("s", "7"), ("{s}new", "-1"), ("{s}restored", "7"), ("{s}and", "-1")]
+            {
+                assert_eq!(shard.kind(key), Some(kind), "{key} of {n_bytes}");
+                assert_eq!(shard.call(&format!("PTTL {key}")), ttl, "{key}");
+                assert!(shard.reply(&format!("GET {key}")) == Reply::Bulk(value.clone().into()));
+                shard.call(&format!("SET {key} short"));
+            }
+            shard.collect_all();
+            assert_eq!(shard.n_pages(), 0);
+        }
+    }
+}
+
+#[test]
+fn a_sparse_string_stays_paged_beyond_the_limit_for_copying_collections() {
+    let n_bytes = commands::collection::MAX_COPIED_BYTES + 1;
+    let value = [vec![b'x'; n_bytes], vec![0; n_bytes + 2]].concat();
+    let mut shard = Fixture::new();
+    (shard.limits().max_value_bytes, shard.limits().max_reply_bytes) =
+        (value.len(), usize::MAX / 2);
+    assert_eq!(shard.call_command(&Command::new(&[&b"SET"[..], b"s", &value])), "OK");
+    shard.sync();
+    assert_eq!(shard.call("COPY s {s}copy"), "1");
+    assert_eq!(["s", "{s}copy"].map(|key| shard.kind(key)), [Some(Kind::PagedString); 2]);
+    assert!(shard.reply("GET {s}copy") == Reply::Bulk(value.into()));
 }
 
 #[test]

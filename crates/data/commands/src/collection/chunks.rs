@@ -7,7 +7,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use btree::{Corrupt, Direction, PageSource};
+use btree::{Builder, Corrupt, Direction, PageSource};
 use bytes::Bytes;
 use store::{Kind, RecordKey};
 
@@ -16,6 +16,8 @@ use crate::{CommandError, Context, Entry, Keyspace};
 
 /// Part of the format. A change rewrites this much, and a page of this size is not yet a blob.
 const CHUNK_BYTES: usize = 4_000;
+/// The size of a chunk's entry without its bytes, at most.
+const ENTRY_OVERHEAD_BYTES: usize = 10;
 
 /// Bytes to write, and their offset in the string.
 pub(crate) type Patch<'a> = (usize, &'a [u8]);
@@ -37,12 +39,28 @@ impl PagedString {
     /// Cuts `value` into chunks, which will replace whatever the command's first key holds.
     pub(crate) fn new(ctx: &mut Context<'_>, value: &[u8]) -> Result<Self, CommandError> {
         let mut loader = Loader::new(ctx.key, Kind::PagedString);
-        for (index, chunk) in value.chunks(CHUNK_BYTES).enumerate() {
-            if let Some(stored) = encode(0, chunk) {
-                loader.push(ctx, &key_of(index), &stored)?;
-            }
-        }
+        entries(value).try_for_each(|(key, stored)| loader.push(ctx, &key, &stored))?;
         Ok(Self { tree: loader.finish(ctx)?, len: value.len() })
+    }
+
+    /// Replaces whatever `key` holds. This spills no pages, and so works wherever writing `value`
+    /// as one record does, provided that the pages are smaller than that.
+    pub(crate) fn put(
+        ctx: &mut Context<'_>,
+        key: &RecordKey,
+        value: &[u8],
+        expiry_ms: Option<u64>,
+    ) -> Result<(), CommandError> {
+        let mut chunks = Builder::default();
+        entries(value).for_each(|(key, stored)| chunks.push(&key, &stored));
+        let tree = Collection::new(key, Kind::PagedString, chunks);
+        Self { tree, len: 0 }.write(ctx, &[], value.len(), expiry_ms)
+    }
+
+    /// The size of the entries that `value` would have, in bytes.
+    pub(crate) fn entry_bytes(value: &[u8]) -> usize {
+        let spans = value.chunks(CHUNK_BYTES).filter_map(trim);
+        spans.map(|span| ENTRY_OVERHEAD_BYTES + span.len()).sum()
     }
 
     /// The length in bytes.
@@ -144,9 +162,25 @@ const fn key_of(index: usize) -> [u8; 4] {
 
 /// Encodes a chunk that has `bytes` at `start`, and zeros elsewhere, unless it has only zeros.
 fn encode(start: usize, bytes: &[u8]) -> Option<Vec<u8>> {
+    let span = trim(bytes)?;
+    Some([&((start + span.start) as u16).to_be_bytes(), &bytes[span]].concat())
+}
+
+/// The part of a chunk from its first to its last byte that is not zero, if it has any.
+fn trim(bytes: &[u8]) -> Option<Range<usize>> {
+    // A comparison is many times faster than the searches.
+    static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+    if *bytes == ZEROS {
+        return None;
+    }
     let first = bytes.iter().position(|byte| *byte != 0)?;
-    let last = bytes.iter().rposition(|byte| *byte != 0)?;
-    Some([&((start + first) as u16).to_be_bytes(), &bytes[first..=last]].concat())
+    Some(first..bytes.iter().rposition(|byte| *byte != 0)? + 1)
+}
+
+/// The keys and values of the tree that stores `value`, in order.
+fn entries(value: &[u8]) -> impl Iterator<Item = ([u8; 4], Vec<u8>)> {
+    let chunks = value.chunks(CHUNK_BYTES).enumerate();
+    chunks.filter_map(|(index, chunk)| Some((key_of(index), encode(0, chunk)?)))
 }
 
 /// Returns a visitor of entries that passes their bytes within `range` to `visit`.
