@@ -16,6 +16,7 @@ mod dapr;
 mod database_settings;
 mod document_transfer;
 mod documents;
+mod durable_state;
 mod exposure;
 mod health;
 mod help;

@@ -3,6 +3,8 @@
 
 mod intents;
 mod page;
+mod state;
 
 pub use intents::apply_intents;
 pub use page::{PageError, read_page, read_users};
+pub use state::DurableState;

@@ -6,11 +6,12 @@
 use bytes::Bytes;
 use commands::{CommandError, Elements};
 use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part, Value};
-use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE, USERS_KEY};
+use resp::redis::{Catalog, MARKER_DATABASE, USERS_KEY};
 use ring::{KeyHash, PageRange, Point, RingRange};
-use router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
 use shard_api::{PageQuery, SnapshotPage, UsersRecord};
 use store::{FieldExpiry, Kind, Record, RecordKey, Snapshot, StoreError};
+
+use crate::DurableState;
 
 /// A page ends at the first new point or part after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
@@ -83,27 +84,27 @@ pub fn read_page(
         // Several keys share a point only if their hashes collide. Their elements count together.
         let n_skipped = query.offset.filter(|_| point == Some(from)).unwrap_or(0);
         let record = Live { key, database: database.into(), expiry_ms, kind, value };
-        match database {
-            ..DATABASES if kind.is_tree() && !kind.is_string() => {
+        match DurableState::of_record(database, record.key.key(), kind) {
+            Some(DurableState::Key(kind)) if kind.is_tree() && !kind.is_string() => {
                 query.offset.ok_or(PageError::ReaderTooOld)?;
                 if !page.put_tree(&record, n_skipped)? {
                     return Ok(page.finish(point));
                 }
                 continue;
             }
-            ..DATABASES if kind == Kind::Json && query.offset.is_none() => {
+            Some(DurableState::Key(Kind::Json)) if query.offset.is_none() => {
                 return Err(PageError::ReaderTooOld);
             }
             _ if page.offset < n_skipped => {}
-            ..DATABASES => page.put_record(&record)?,
-            SCRIPT_DATABASE => page.fragment.put_script(&record.value),
-            MARKER_DATABASE if record.key.key() == FUNCTIONS_KEY.as_bytes() => {
+            Some(DurableState::Key(_)) => page.put_record(&record)?,
+            Some(DurableState::Script) => page.fragment.put_script(&record.value),
+            Some(DurableState::Libraries) => {
                 let catalog = Catalog::decode(&record.value);
                 let catalog = catalog.ok_or_else(|| corrupt(&record.key, "invalid libraries"))?;
                 catalog.libraries().for_each(|it| page.fragment.put_library(&it.source));
             }
-            // The other databases hold this cluster's own state, such as the intents of renames.
-            _ => {}
+            // A backup reads these two by themselves, and has them in its manifest.
+            Some(DurableState::StoredUsers | DurableState::Settings) | None => {}
         }
         page.offset += 1;
     }

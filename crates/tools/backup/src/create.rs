@@ -96,7 +96,6 @@ impl<'a> Creation<'a> {
                 result => break result?,
             }
         };
-        backup.manifest.settings = Some(settings::effective(cluster).await?);
         let counted = (0..DATABASES).filter(|_| self.options.verify).collect();
         let evictions = cluster.evictions(counted).await;
         self.complete(&mut backup, &evictions).await?;
@@ -129,6 +128,7 @@ impl<'a> Creation<'a> {
             snapshot.info().cluster_name.as_deref(),
             self.options.namespace.as_deref(),
         )?;
+        let settings = settings::effective(cluster).await?;
         let users = cluster.users_in(&snapshot).await?;
         let pause = Duration::from_micros(snapshot.info().pause_us);
         let new_id = u64::from_le_bytes(random());
@@ -142,7 +142,9 @@ impl<'a> Creation<'a> {
             async |shard: &str, from, max_bytes| snapshot.page(shard, from, None, max_bytes).await;
         let backup = draft.copy(read_page, shell::memory::limit_bytes(), self.progress).await;
         snapshot.close().await;
-        Ok((backup?, pause))
+        let mut backup = backup?;
+        backup.manifest.settings = Some(settings);
+        Ok((backup, pause))
     }
 
     /// Checks the stored chunks, and writes the manifest.
