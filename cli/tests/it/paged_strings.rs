@@ -91,7 +91,7 @@ async fn they_return_from_a_backup_an_export_and_the_archive() {
     archiver.next("point").await;
     let mut model = fill(client);
     change(client, &mut model);
-    let point = archiver.next("point").await;
+    let point = archiver.point_with_changes(&cluster).await;
     drop(archiver);
     cluster.run("backup backups");
     cluster.run("export dump.rdb");
@@ -103,6 +103,45 @@ async fn they_return_from_a_backup_an_export_and_the_archive() {
         check(client, &model);
     }
     cluster.stop();
+}
+
+#[test]
+fn sparse_strings_fit_back_under_the_limit_of_a_database_and_into_a_cache() {
+    for options in
+        ["--max-database-bytes 0=2MiB", "--eviction 0=allkeys-lru --max-database-bytes 0=2MiB"]
+    {
+        let cluster = Cluster::start(&format!(
+            "--shards 2 --virtual-nodes 4 --max-value-bytes 2MiB {options}"
+        ));
+        cluster.converged();
+        let client = &mut connect(cluster.local.resp);
+        for n in 0..4 {
+            // The string has the largest size, and is larger than a batch of a restore.
+            assert_eq!(client.call(&format!("SETBIT k{n} {} 1", (16 << 20) - 1 - n)), "0");
+            assert_eq!(client.call(&format!("COPY k{n} copy{n}")), "1");
+            assert_eq!(client.call(&format!("BITOP AND and{n} k{n} copy{n}")), "2097152");
+            assert_eq!(client.call(&format!("RENAME and{n} renamed{n}")), "OK");
+            assert_eq!(client.call(&format!("DEL k{n} copy{n}")), "2");
+        }
+        cluster.run("backup backups");
+        cluster.run("export dump.rdb");
+        for command in ["", "restore backups", "import dump.rdb"] {
+            if !command.is_empty() {
+                assert_eq!(client.call("FLUSHALL"), "OK");
+                cluster.run(command);
+            }
+            for n in 0..4 {
+                let n_bytes: usize =
+                    client.call(&format!("MEMORY USAGE renamed{n}")).parse().unwrap();
+                assert!(n_bytes < 500, "{n_bytes} bytes after {command:?}");
+                assert_eq!(
+                    client.call(&format!("SETBIT renamed{n} {} 1", (16 << 20) - 1 - n)),
+                    "1"
+                );
+            }
+        }
+        cluster.stop();
+    }
 }
 
 #[test]

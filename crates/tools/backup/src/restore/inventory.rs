@@ -40,7 +40,11 @@ impl Inventory {
 
 /// Approximately what a key, or a part of one, adds to its database, in bytes.
 pub(super) fn size(entry: &Entry) -> u64 {
-    (entry.key.len() + entry.value.n_bytes()) as u64
+    let n_value_bytes = match &entry.value {
+        Value::String(value) => commands::stored_string_bytes(value),
+        other => other.n_bytes(),
+    };
+    (entry.key.len() + n_value_bytes) as u64
 }
 
 fn emulated_database(key: &[u8]) -> Option<u8> {
