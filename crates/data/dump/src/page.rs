@@ -1,7 +1,7 @@
 //! Pure. Reads one page of a snapshot, and encodes it as a fragment of an RDB file.
 //!
-//! The intents of a RENAME across shards are left out. The source keeps its record until the target
-//! has committed, so snapshots of one instant have the value under one or both names.
+//! The intents of a RENAME across shards are left out. No barrier holds between the commit of a
+//! rename and the deletion of its source, so snapshots of one instant have one of its names.
 
 use bytes::Bytes;
 use commands::{CommandError, Elements};
