@@ -5,15 +5,36 @@ use std::time::{Duration, Instant};
 use ring::RingRange;
 use testkit::{Client, until};
 
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, keys_in, part};
 
-/// Sends commands, and closes the connection as a client library does after its read timeout.
-fn time_out(client: &mut Client, commands: &[&str]) {
+/// Less than the silence from which the router concludes that a client has timed out.
+const MOMENT: Duration = Duration::from_millis(100);
+
+/// Sends commands, and closes the connection as a client library does after its read timeout. The
+/// router must have one thread.
+fn time_out(world: &World, client: &mut Client, commands: &[&str]) {
     client.send_all(["PING"].iter().chain(commands));
     client.expect(["PONG"]);
-    let timeout = Instant::now() + Duration::from_secs(1);
-    until("the client has timed out", || Instant::now() > timeout);
+    // A stall of the router counts as one moment, so the router has to run after each of them.
+    let mut other = world.client();
+    for _ in 0..5 {
+        let end = Instant::now() + MOMENT;
+        until("a moment has passed", || Instant::now() > end);
+        assert_eq!(other.call("PING"), "PONG");
+    }
     client.end();
+}
+
+/// Pushes to a new list in the first shard, and ends the input at once. Also returns the key.
+fn push_and_leave(world: &World) -> (Client, String) {
+    // If this thread stalls in between, the client has timed out for all that the router can tell.
+    let mut attempts = keys_in(part(0, 2)).take(100).filter_map(|key| {
+        let (mut client, started) = (world.client(), Instant::now());
+        client.send_all([format!("RPUSH {key} hasty")]);
+        client.end();
+        (started.elapsed() < MOMENT).then_some((client, key))
+    });
+    attempts.next().expect("an attempt without a stall")
 }
 
 fn expect_dropped(client: &mut Client) {
@@ -33,12 +54,11 @@ fn with_unreachable_shard() -> World {
 #[test]
 fn writes_for_an_unreachable_shard_run_only_if_their_client_has_not_timed_out() {
     let world = with_unreachable_shard();
-    let push = |job| format!("RPUSH {} {job}", key_in(part(0, 2)));
-    let (mut patient, mut hasty, mut impatient) = (world.client(), world.client(), world.client());
+    let (mut hasty, key) = push_and_leave(&world);
+    let push = |job| format!("RPUSH {key} {job}");
+    let (mut patient, mut impatient) = (world.client(), world.client());
     patient.send_all([push("patient")]);
-    hasty.send_all([push("hasty")]);
-    hasty.end();
-    time_out(&mut impatient, &[&push("first"), &push("second")]);
+    time_out(&world, &mut impatient, &[&push("first"), &push("second")]);
     expect_dropped(&mut impatient);
     world.shards[0].change(|state| state.leaves = false);
     let mut lengths = [patient.reply(), hasty.reply()];
@@ -49,10 +69,10 @@ fn writes_for_an_unreachable_shard_run_only_if_their_client_has_not_timed_out() 
 
 #[test]
 fn a_write_for_a_frozen_range_is_dropped_once_its_client_has_timed_out() {
-    let world = World::start(1);
+    let world = World::start_with(1, |config| config.threads = 1);
     world.shards[0].freeze(RingRange::FULL, true);
     let mut client = world.client();
-    time_out(&mut client, &["INCR a"]);
+    time_out(&world, &mut client, &["INCR a"]);
     expect_dropped(&mut client);
     client.expect_closed();
     world.shards[0].freeze(RingRange::FULL, false);
@@ -64,7 +84,7 @@ fn a_delayed_transaction_is_dropped_once_its_client_has_timed_out() {
     let world = with_unreachable_shard();
     let keys = format!("{} {}", key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
-    time_out(&mut client, &[&format!("MSET {} 1", keys.replace(' ', " 1 "))]);
+    time_out(&world, &mut client, &[&format!("MSET {} 1", keys.replace(' ', " 1 "))]);
     // The router has one thread, so it has now seen the end of the input.
     assert_eq!(world.client().call("PING"), "PONG");
     world.shards[0].change(|state| state.leaves = false);

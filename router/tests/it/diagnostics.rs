@@ -210,10 +210,14 @@ fn monitors_are_limited_and_one_that_does_not_read_is_disconnected() {
     let echo = format!("ECHO {}", "\x01".repeat(4_000));
     let [_unread, others @ ..] = monitors;
     drop(others);
-    until("the monitor is disconnected", || {
+    let mut is_disconnected_by_more_lines = || {
         (0..50).for_each(|_| assert_eq!(client.call(&echo).len(), 4_000));
         client.call("CLIENT LIST").lines().count() == 1
-    });
+    };
+    // On a busy machine, filling the socket's buffers can take longer than a wait may.
+    if !(0..20).any(|_| is_disconnected_by_more_lines()) {
+        until("the monitor is disconnected", is_disconnected_by_more_lines);
+    }
 }
 
 #[test]
