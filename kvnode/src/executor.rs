@@ -144,6 +144,9 @@ pub(crate) struct ShardState {
     view: watch::Sender<PublishedView>,
     metrics: Arc<Metrics>,
     traffic: Traffic,
+    /// Whether the running request has logged a vote although its unit writes nothing, so that its
+    /// reply is not the only copy of any data.
+    has_voted_for_reads: bool,
 }
 
 /// What other threads have read, or may read, for the commands that list keys.
@@ -207,6 +210,7 @@ impl Executor {
             view,
             metrics,
             traffic: Traffic::new(),
+            has_voted_for_reads: false,
         };
         Self {
             access: Access::default(),

@@ -77,22 +77,22 @@ impl<'a> Dialer<'a> {
 
     /// Connects, and opens a session if one is wanted.
     async fn open(&self, shard: &ShardInfo, cluster: &str) -> io::Result<ShardConnection> {
-        let new_session =
-            || self.opens_sessions.then(|| RouterSession::new(SessionId(OsRng.next_u64())));
-        let mut connection = self.dial(shard, cluster).await?;
-        connection.session = new_session();
-        let next = connection.n_calls;
-        let opening = connection.session.as_mut().and_then(|it| it.acknowledge(next, next));
-        let Some(opening) = opening else { return Ok(connection) };
-        let opening = Acknowledgement { awaits_commit: true, ..opening }.command();
-        let Ok(reply) = timeout(self.config.shard_timeout, connection.call(&opening)).await else {
-            // A shard whose disk hangs can still serve reads, so do not wait for it again. The
-            // first acknowledgement opens this session.
-            let session = new_session();
-            return Ok(ShardConnection { session, ..self.dial(shard, cluster).await? });
-        };
-        let reply = reply?;
-        if reply.starts_with(b"+") { Ok(connection) } else { Err(unexpected_reply(&reply)) }
+        // A shard whose disk hangs can still serve reads, so do not wait for its commit again.
+        for awaits_commit in [true, false] {
+            let mut connection = self.dial(shard, cluster).await?;
+            connection.session =
+                self.opens_sessions.then(|| RouterSession::new(SessionId(OsRng.next_u64())));
+            let next = connection.n_calls;
+            let opening = connection.session.as_mut().and_then(|it| it.acknowledge(next, next));
+            let Some(opening) = opening else { return Ok(connection) };
+            let opening = Acknowledgement { awaits_commit, ..opening }.command();
+            if let Ok(reply) = timeout(self.config.shard_timeout, connection.call(&opening)).await {
+                let reply = reply?;
+                let is_open = reply.starts_with(b"+");
+                return if is_open { Ok(connection) } else { Err(unexpected_reply(&reply)) };
+            }
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     /// Makes one attempt to connect to a shard of the cluster with this ID.

@@ -50,7 +50,7 @@ use backend::ShardBackend;
 use handshake::is_handshake;
 use info::add_shard_info;
 use reach::Reach;
-use receipts::{record_receipt, start_recording};
+use receipts::{check_ledger, check_receipt_of, record_receipt, start_recording};
 use transact::{Effects, Finished, Invocation, Prefetch, transact};
 
 /// Capacity of the key buffer that is retained between commands.
@@ -114,7 +114,7 @@ impl Executor {
             hand_back(&mut self.state, session, invocation, command, reason)
         });
         if let Some((recording, reply)) = recording.zip(outcome.reply()) {
-            record_receipt(&mut self.state.data, recording, session, reply);
+            record_receipt(&mut self.state, recording, session, (spec, command), reply);
         }
         outcome
     }
@@ -213,6 +213,10 @@ impl Executor {
         let limits = self.state.limits_of(session, spec, command);
         // Such a write may remove what it returns, as GETDEL does.
         let returns_data = spec.kind == Kind::Write && !spec.has_short_reply(command);
+        if returns_data {
+            check_ledger(&mut self.state.data, session)?;
+        }
+        let max_logged_bytes = if returns_data { self.state.limits.max_logged_bytes() } else { 0 };
         let effects =
             if spec.is_script() || returns_data { Effects::Staged } else { Effects::Direct };
         let Finished { result, depends_on } = transact(
@@ -228,6 +232,7 @@ impl Executor {
                     ShardBackend::run_call(call, transaction, guards, reach, scripts, limits);
                 if returns_data && let Ok(reply) = &result {
                     check_reply(session, reply)?;
+                    check_receipt_of(transaction, session, reply, max_logged_bytes)?;
                 }
                 result
             },

@@ -13,6 +13,8 @@ use crate::Config;
 const MAX_ATOMIC_BYTES: usize = 128 << 20;
 /// Maximum size of a write excluding its value: the key and bookkeeping.
 const MAX_WRITE_OVERHEAD_BYTES: usize = 1 << 20;
+/// Keeps a receipt within one string of a reply, and its commit within a frame.
+const MAX_LOGGED_BYTES: usize = resp::MAX_BULK_BYTES - MAX_WRITE_OVERHEAD_BYTES;
 /// The memory that a write needs for each key until it is committed, apart from the value.
 const WRITTEN_KEY_BYTES: usize = 512;
 
@@ -66,6 +68,13 @@ impl ExecutorLimits {
         Err(CommandError::limit(format!(
             "ERR a write to {n_keys} keys is over the limit of {limit}; send several commands"
         )))
+    }
+
+    /// The most that the writes of a request and its receipt may take together, in bytes.
+    #[inline]
+    pub(crate) fn max_logged_bytes(&self) -> usize {
+        let with_one_value = self.max_atomic_bytes.saturating_add(self.max_value_bytes);
+        (self.max_working_bytes / 8 * 5).max(with_one_value).min(MAX_LOGGED_BYTES)
     }
 
     /// The limits that apply to each request.
@@ -128,6 +137,7 @@ mod tests {
         let limits = ExecutorLimits::of(&config);
         // A batch accepts commands until the pending limit, and the last can be of maximum size.
         let last = limits.max_atomic_bytes.max(config.decoder_limits().max_command_bytes);
+        let last = last.max(limits.max_logged_bytes());
         assert!(limits.max_pending_bytes + last < MAX_FRAME_BYTES);
         assert!(u32::try_from(MAX_FRAME_BYTES).is_ok());
     }

@@ -105,6 +105,34 @@ fn a_lost_pop_returns_its_element() {
 }
 
 #[test]
+fn a_lost_reply_that_is_the_only_copy_of_its_data_is_recovered_at_any_size() {
+    let world = start(2);
+    let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
+    let (mut client, job) = (world.client(), "x".repeat(receipts::MAX_REPLY_BYTES + 1));
+    let script = "EVAL return(redis.call('GETDEL',KEYS[1]))";
+    for (fill, prefix, lines) in [
+        ("SET #", "GETDEL", vec!["GETDEL #"]),
+        ("SET #", "SET", vec!["SET # new GET"]),
+        ("HSET # f", "HGETDEL", vec!["HGETDEL # FIELDS 1 f"]),
+        ("SADD #", "SPOP", vec!["SPOP #"]),
+        ("RPUSH #", "LPOP", vec!["LPOP #"]),
+        ("RPUSH #", "RINGKV.ATTEMPT", vec!["BLPOP # 0"]),
+        ("SET #", "EVAL", vec![&*format!("{script} 1 #")]),
+        ("SET #", "RINGKV.EXEC", vec!["MULTI", "GET #", "DEL #", "EXEC"]),
+        ("SET #", "RINGKV.TXN COMMIT", vec![&*format!("{script} 2 # {far}")]),
+    ] {
+        let with_key = |line: &str| line.replace('#', &near);
+        client.call(&format!("DEL {near}"));
+        client.call(&format!("{} {job}", with_key(fill)));
+        let n_settlements = world.shards[0].state().settlements;
+        world.shards[0].cut_at(prefix, Cut::Executed);
+        let replies = Vec::from_iter(lines.iter().map(|line| client.call(&with_key(line))));
+        assert!(replies.concat().contains(&job), "{lines:?}: {:.200}", replies.concat());
+        assert_eq!(world.shards[0].state().settlements, n_settlements + 1, "{lines:?}");
+    }
+}
+
+#[test]
 fn a_lost_pop_without_a_receipt_closes_its_connection_and_replies_only_if_other_commands_wait() {
     let world = World::start_without_receipts(1, |config| config.threads = 1);
     let mut client = world.client();
@@ -128,10 +156,6 @@ fn what_receipts_cannot_tell_is_reported() {
     let (shard, mut client) = (&world.shards[0], world.client());
     shard.cut_at("PUBLISH", Cut::Unexecuted);
     assert!(client.call("PUBLISH news hello").starts_with("-ERR outcome unknown: connection"));
-
-    assert_eq!(client.call(&format!("SET a {}", "x".repeat(receipts::MAX_REPLY_BYTES))), "OK");
-    shard.cut_at("GETDEL", Cut::Executed);
-    assert!(client.call("GETDEL a").starts_with("-ERR outcome unknown: the command ran, but"));
 
     (0..2).for_each(|_| shard.cut_at("INCR", Cut::Unexecuted));
     let reply = client.call("INCR a");

@@ -57,6 +57,12 @@ impl DiskWatch {
             && !engine.available_bytes().is_ok_and(|it| it > kept_bytes.max(MIN_KEPT_BYTES))
     }
 
+    /// Whether the replies of deletions may take `n_bytes`. They leave half of the reserve.
+    pub(super) fn has_space_for_receipts(&self, engine: &dyn Engine, n_bytes: u64) -> bool {
+        let kept_bytes = (self.reserve_bytes / 2).max(MIN_KEPT_BYTES);
+        !self.is_full(engine) || engine.available_bytes().is_ok_and(|it| it > kept_bytes + n_bytes)
+    }
+
     #[inline]
     pub(super) fn is_short(&self, engine: &dyn Engine) -> bool {
         self.is_full(engine) || self.was_short.load(Ordering::Relaxed)

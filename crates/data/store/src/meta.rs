@@ -1,12 +1,14 @@
 //! Shell. Metadata stored alongside the records: the shard's state and handoff notes, which are
 //! named values that a handoff commits atomically with the records it applies.
 
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use engine::{Change, ColumnFamily, LogMarker, TRIMMED_AT_KEY};
 use receipts::{ReceiptLedger, SlotChange};
 
+use super::commit_queue::SealedBatch;
 use super::vote_log::MAX_SLOTS;
 use super::{Slice, Store, StoreError, VoteLog};
 
@@ -20,6 +22,9 @@ const TALLY_PREFIX: &[u8] = b"tally/";
 pub(super) const RECEIPTS_PREFIX: &[u8] = b"receipts/";
 /// Likewise for the slots of the [`VoteLog`].
 pub(super) const VOTES_PREFIX: &[u8] = b"votes/";
+/// Stands for a slot of the receipts that cannot be read.
+const MALFORMED_SLOT: &[u8] = &[0];
+const UNREADABLE_RECEIPTS: &str = "cannot read the receipts of recent writes";
 
 /// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,12 +120,33 @@ impl Store {
 
     /// Reads the committed sessions and receipts. If that fails, they are forgotten.
     pub(super) fn load_receipts(&self) -> ReceiptLedger {
-        let read = |slot| self.read_slot(RECEIPTS_PREFIX, slot);
-        let values: Result<Vec<Bytes>, StoreError> = (0..).map_while(read).collect();
-        ReceiptLedger::load(&values.unwrap_or_else(|error| {
-            error.log_or_exit("cannot read the receipts of recent writes");
-            vec![Bytes::new()]
+        let mut has_failed = false;
+        ReceiptLedger::load((0..).map_while(|slot| {
+            let read = (!has_failed).then(|| self.read_slot(RECEIPTS_PREFIX, slot))??;
+            Some(read.unwrap_or_else(|error| {
+                error.log_or_exit(UNREADABLE_RECEIPTS);
+                has_failed = true;
+                Bytes::from_static(MALFORMED_SLOT)
+            }))
         }))
+    }
+
+    /// Reads a slot of the receipts from the newest of these batches that writes it, or else from
+    /// the committed state.
+    pub(super) fn read_receipts(
+        &self,
+        sealed: &VecDeque<SealedBatch>,
+        slot: usize,
+    ) -> Option<Bytes> {
+        let key = slot_key(RECEIPTS_PREFIX, slot);
+        let mut changes = sealed.iter().filter_map(|batch| batch.receipts.as_deref()).flatten();
+        if let Some(Change::Put(.., value)) =
+            changes.rfind(|change| matches!(change, Change::Put(_, at, _) if *at == key))
+        {
+            return Some(value.clone());
+        }
+        let read = self.read_slot(RECEIPTS_PREFIX, slot)?;
+        read.map_err(|error| error.log_or_exit(UNREADABLE_RECEIPTS)).ok()
     }
 
     /// Reads the committed log of votes.

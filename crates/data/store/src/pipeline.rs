@@ -54,7 +54,7 @@ pub struct Pipeline {
     lease: Option<Arc<Lease>>,
     durability: Durability,
     leftover_interval: Duration,
-    disk: DiskWatch,
+    pub(super) disk: DiskWatch,
     pacer: Pacer,
     write_counts: WriteCounts,
     on_failure: OnFailure,

@@ -85,6 +85,19 @@ impl Writer {
         &mut self.receipts
     }
 
+    /// Returns the sessions together with a function that reads their slots, which may wait for
+    /// the disk.
+    pub fn receipts_with_slots(&mut self) -> (&mut ReceiptLedger, impl Fn(usize) -> Option<Bytes>) {
+        let Self { receipts, store, sealed, .. } = self;
+        (receipts, |slot| store.read_receipts(sealed, slot))
+    }
+
+    /// Whether the disk can take a receipt of `n_bytes` after the unreleased writes.
+    pub fn has_space_for_receipt(&mut self, n_bytes: usize) -> bool {
+        let n_bytes = (n_bytes + self.pending_bytes()) as u64;
+        self.store.disk.has_space_for_receipts(&*self.store.engine, n_bytes)
+    }
+
     /// Returns the log of votes. Each batch stores the entries appended before it is sealed.
     #[inline]
     pub const fn votes(&mut self) -> &mut VoteLog {
@@ -321,11 +334,12 @@ impl Writer {
         (receipts.len() + votes.len() > 0).then(|| receipts.chain(votes).collect())
     }
 
-    /// Returns the memory used by unreleased writes. The caller must limit it with backpressure.
+    /// Returns the memory used by unreleased writes and their receipts. The caller must limit it
+    /// with backpressure.
     #[inline]
     pub fn pending_bytes(&mut self) -> usize {
         self.forget_released();
-        self.n_pending_bytes
+        self.n_pending_bytes + self.receipts.long_reply_bytes()
     }
 
     /// Drops released batches from the overlay, since the engine now serves their writes.

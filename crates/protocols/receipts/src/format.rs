@@ -48,10 +48,10 @@ pub(crate) fn entries(mut list: &[u8]) -> Option<Vec<(u64, &[u8])>> {
     Some(entries)
 }
 
-/// Appends those of the receipts whose numbers are at least `from`.
-pub(crate) fn put_receipts_from(out: &mut BytesMut, receipts: &[u8], from: u64) {
+/// Appends those of the receipts whose numbers are selected.
+pub(crate) fn put_receipts(out: &mut BytesMut, receipts: &[u8], selects: impl Fn(u64) -> bool) {
     for (number, reply) in entries(receipts).unwrap_or_default() {
-        if number >= from {
+        if selects(number) {
             put_entry(out, number, |out| out.put_slice(reply));
         }
     }

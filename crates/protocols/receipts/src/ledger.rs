@@ -1,9 +1,11 @@
 //! Pure. A shard's sessions and their receipts. It says what each batch must store, so that the
-//! ledger on disk always describes the committed writes.
+//! ledger on disk always describes the committed writes. Once its batch is sealed, a reply is only
+//! on disk, so its size does not count against the limit on memory.
 
 mod forwarded;
 mod journal;
 mod loading;
+mod settling;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -15,16 +17,18 @@ use planted::Bug;
 use resp::Protocol;
 use resp::redis::Reply;
 
-use crate::format::{HEADER_BYTES, entries, put_entry, put_receipts_from};
-use crate::messages::{SessionId, Settle};
+use crate::format::{HEADER_BYTES, put_entry, put_receipts};
+use crate::messages::SessionId;
 use crate::slots::{SlotChange, Slots};
 use journal::{JOURNAL, Journal};
 
-/// A larger reply is not stored. Its receipt says only that the write has taken effect.
+/// A larger message is not stored, nor is a larger reply unless it is
+/// [irreplaceable](Effect::Irreplaceable). Its receipt says only that the write has taken effect.
 pub const MAX_REPLY_BYTES: usize = 1 << 20;
 /// A request that has changed nothing gets no receipt if its reply is larger than this.
 pub(crate) const MAX_UNCHANGED_REPLY_BYTES: usize = 512;
-/// The most memory that receipts may take. Beyond it, the oldest are dropped.
+/// The most memory that receipts may take. Beyond it, the oldest replaceable ones are dropped, and
+/// the others may take as much again.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
 /// How long a closed session is kept.
 pub(crate) const RETENTION: Duration = Duration::from_secs(30);
@@ -44,6 +48,9 @@ const SUSPENDED: u64 = u64::MAX;
 pub enum Effect {
     /// It has added to the open batch.
     Changed,
+    /// It has done so, and its reply may be the only copy of what it has removed. Such a receipt
+    /// is stored at any size, and kept until it is acknowledged or its session is forgotten.
+    Irreplaceable,
     /// It has changed nothing, but could observe its client's later writes if it were repeated.
     Unchanged,
 }
@@ -78,6 +85,8 @@ struct Stored {
     end: u64,
     /// Orders the slots by age.
     batch: u64,
+    /// Whether any of them may be [irreplaceable](Effect::Irreplaceable).
+    is_irreplaceable: bool,
 }
 
 #[derive(Debug)]
@@ -90,12 +99,30 @@ struct SessionRecord {
     pending: BytesMut,
     /// Their numbers are below this one. It is 0 unless the session is in `ReceiptLedger::writers`.
     pending_end: u64,
+    /// The numbers of the irreplaceable ones among them.
+    irreplaceable: Vec<u64>,
 }
 
 impl SessionRecord {
     fn new(state: State, complete_from: u64) -> Self {
         let (stored, pending) = (VecDeque::new(), BytesMut::new());
-        Self { state, complete_from, stored, pending, pending_end: 0 }
+        Self { state, complete_from, stored, pending, pending_end: 0, irreplaceable: Vec::new() }
+    }
+
+    /// Adds a pending entry, and returns its size. `id` is that of this session.
+    #[inline]
+    fn append(
+        &mut self,
+        id: SessionId,
+        writers: &mut Vec<SessionId>,
+        number: u64,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> usize {
+        if self.pending_end == 0 {
+            writers.push(id);
+        }
+        self.pending_end = self.pending_end.max(number + 1);
+        put_entry(&mut self.pending, number, encode)
     }
 }
 
@@ -104,10 +131,13 @@ impl SessionRecord {
 pub struct ReceiptLedger {
     sessions: BTreeMap<SessionId, SessionRecord>,
     journal: Journal,
+    /// Of each value, they have only the journal's entries.
     slots: Slots,
     /// The sessions that have recorded a receipt since the last batch.
     writers: Vec<SessionId>,
     pending_bytes: usize,
+    /// See [`Self::long_reply_bytes`].
+    long_reply_bytes: usize,
     max_bytes: usize,
     n_batches: u64,
     next_rank: usize,
@@ -123,9 +153,23 @@ impl ReceiptLedger {
         self.max_bytes = max_bytes.min(MAX_BYTES);
     }
 
-    /// The memory of the receipts, in bytes.
+    /// The memory of the receipts, in bytes, without [`Self::long_reply_bytes`].
     pub const fn n_bytes(&self) -> usize {
-        self.slots.n_bytes() + self.pending_bytes
+        self.slots.n_bytes() + self.pending_bytes.saturating_sub(self.long_reply_bytes)
+    }
+
+    /// The size of the long irreplaceable replies that wait for the next batch, in bytes. The
+    /// caller must limit it, together with the writes of that batch.
+    #[inline]
+    pub const fn long_reply_bytes(&self) -> usize {
+        self.long_reply_bytes
+    }
+
+    /// Whether so many batches have unacknowledged receipts that a write with an irreplaceable
+    /// reply must wait.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.slots.overhead_bytes() / 2 > self.max_bytes
     }
 
     /// Opens a session on a connection. It records nothing until it is [resumed](Self::resume).
@@ -146,25 +190,6 @@ impl ReceiptLedger {
         session.complete_from = from;
         self.has_changed_sessions = true;
         self.needs_commit = true;
-    }
-
-    /// Drops the pending receipts, and records no more for their sessions if those are open.
-    pub fn suspend(&mut self) {
-        if self.writers.contains(&JOURNAL) {
-            self.close_journal();
-        }
-        for id in mem::take(&mut self.writers) {
-            let Some(session) = self.sessions.get_mut(&id) else { continue };
-            // Nothing would resume a closed session, such as that of forwarded requests.
-            session.complete_from = match session.state {
-                State::Open(_) => SUSPENDED,
-                _ => session.complete_from.max(session.pending_end),
-            };
-            session.pending = BytesMut::new();
-            session.pending_end = 0;
-            self.has_changed_sessions = true;
-        }
-        self.pending_bytes = 0;
     }
 
     /// Whether any router has opened a session.
@@ -212,7 +237,32 @@ impl ReceiptLedger {
         {
             return;
         }
-        self.put(id, number, n_bytes, |out| reply.encode(out, protocol));
+        let encode = |out: &mut BytesMut| reply.encode(out, protocol);
+        if effect == Effect::Irreplaceable {
+            self.put_irreplaceable(id, number, n_bytes, encode);
+        } else {
+            self.put(id, number, n_bytes, encode);
+        }
+    }
+
+    /// Adds an entry of about `n_bytes` to the next batch, even if its session is suspended.
+    fn put_irreplaceable(
+        &mut self,
+        id: SessionId,
+        number: u64,
+        n_bytes: usize,
+        encode: impl FnOnce(&mut BytesMut),
+    ) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        // A session that was never resumed may be missing from the stored list.
+        self.has_changed_sessions |= session.complete_from == SUSPENDED;
+        session.irreplaceable.push(number);
+        let n_added = session.append(id, &mut self.writers, number, encode);
+        self.pending_bytes += n_added;
+        if n_bytes > MAX_UNCHANGED_REPLY_BYTES {
+            self.long_reply_bytes += n_added;
+            self.needs_commit = true;
+        }
     }
 
     /// Adds an entry of about `n_bytes` to the next batch. If it is too large, it stays empty.
@@ -235,11 +285,7 @@ impl ReceiptLedger {
             self.has_changed_sessions = true;
             return;
         }
-        if session.pending_end == 0 {
-            self.writers.push(id);
-        }
-        session.pending_end = session.pending_end.max(number + 1);
-        self.pending_bytes += put_entry(&mut session.pending, number, |out| {
+        self.pending_bytes += session.append(id, &mut self.writers, number, |out| {
             if is_stored {
                 encode(out);
             }
@@ -256,12 +302,14 @@ impl ReceiptLedger {
         true
     }
 
-    /// Drops the oldest stored receipts of one session. Returns false if there are none.
+    /// Drops the oldest stored receipts of one session. Returns false if no session's oldest are
+    /// replaceable.
     #[cold]
     fn drop_oldest(&mut self) -> bool {
-        let age = |session: &SessionRecord| session.stored.front().map_or(u64::MAX, |it| it.batch);
-        let oldest = self.sessions.iter().min_by_key(|(_, session)| age(session));
-        oldest.map(|(id, _)| *id).is_some_and(|id| self.drop_oldest_of(id))
+        let ages = self.sessions.iter().filter_map(|(id, session)| {
+            Some((session.stored.front().filter(|it| !it.is_irreplaceable)?.batch, *id))
+        });
+        ages.min().is_some_and(|(_, id)| self.drop_oldest_of(id))
     }
 
     fn drop_oldest_of(&mut self, id: SessionId) -> bool {
@@ -283,40 +331,10 @@ impl ReceiptLedger {
         }
         let pending = mem::take(&mut session.pending);
         if session.pending_end > unanswered {
-            put_receipts_from(&mut session.pending, &pending, unanswered);
+            put_receipts(&mut session.pending, &pending, |number| number >= unanswered);
         }
+        session.irreplaceable.retain(|number| *number >= unanswered);
         self.pending_bytes -= pending.len() - session.pending.len();
-    }
-
-    /// Closes a session, and returns its encoded [`Settlement`](crate::Settlement). That holds only
-    /// once all batches so far are committed.
-    pub fn settle(&mut self, Settle { session: id, from }: Settle) -> Bytes {
-        let mut encoded = BytesMut::new();
-        let Some(session) = self.sessions.get_mut(&id) else {
-            encoded.put_u64(if planted::is(Bug::ForgottenSessionHadNoEffect) {
-                0
-            } else {
-                SUSPENDED
-            });
-            return encoded.freeze();
-        };
-        session.state = State::closed(self.next_rank);
-        self.next_rank += 1;
-        encoded.put_u64(session.complete_from);
-        self.put_entries_from(&mut encoded, id, from);
-        encoded.freeze()
-    }
-
-    /// Appends a session's stored and pending entries whose numbers are at least `from`.
-    fn put_entries_from(&self, out: &mut BytesMut, id: SessionId, from: u64) {
-        let Some(session) = self.sessions.get(&id) else { return };
-        for stored in session.stored.iter().filter(|stored| stored.end > from) {
-            let batch = entries(self.slots.value(stored.slot)).unwrap_or_default();
-            for (_, receipts) in batch.into_iter().filter(|(owner, _)| *owner == id.0) {
-                put_receipts_from(out, receipts, from);
-            }
-        }
-        put_receipts_from(out, &session.pending, from);
     }
 
     /// Closes the session of a connection that has ended, if it has one.
@@ -362,8 +380,8 @@ impl ReceiptLedger {
             "each pending receipt is charged once"
         );
         invariant!(
-            sessions().flat_map(|it| &it.stored).all(|it| !self.slots.value(it.slot).is_empty()),
-            "a slot keeps its value while a session has receipts in it"
+            sessions().flat_map(|it| &it.stored).all(|it| self.slots.value(it.slot).is_some()),
+            "a slot is not reused while a session has receipts in it"
         );
     }
 
@@ -396,6 +414,7 @@ impl ReceiptLedger {
     /// Returns what the batch that is being sealed must store.
     pub fn seal(&mut self) -> Vec<SlotChange> {
         let mut changes = Vec::from_iter(self.store_pending());
+        self.long_reply_bytes = 0;
         invariant!(
             self.sessions.values().all(|session| session.pending.is_empty()),
             "a batch takes the receipts of all its writes with it"
@@ -418,24 +437,29 @@ impl ReceiptLedger {
         let (slot, batch) = (self.slots.next(), self.n_batches);
         let n_bytes = mem::take(&mut self.pending_bytes) + self.writers.len() * HEADER_BYTES;
         let mut value = BytesMut::with_capacity(n_bytes);
-        let mut n_sessions = 0;
+        let (mut n_sessions, mut messages) = (0, Bytes::new());
         for id in self.writers.drain(..) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             let end = mem::take(&mut session.pending_end);
+            let is_irreplaceable = !session.irreplaceable.is_empty();
+            session.irreplaceable.clear();
             if session.pending.is_empty() {
                 continue;
             }
+            if id == JOURNAL {
+                messages = Bytes::copy_from_slice(&session.pending);
+            }
             put_entry(&mut value, id.0, |out| out.put_slice(&session.pending));
-            session.stored.push_back(Stored { slot, end, batch });
+            session.stored.push_back(Stored { slot, end, batch, is_irreplaceable });
             session.pending.clear();
             if session.pending.capacity() > RETAINED_BUFFER_BYTES {
-                session.pending = BytesMut::new();
+                (session.pending, session.irreplaceable) = Default::default();
             }
             n_sessions += 1;
         }
         let value = (n_sessions > 0).then(|| value.freeze())?;
         self.n_batches += 1;
-        self.slots.fill(value.clone(), n_sessions);
+        self.slots.fill(messages, n_sessions);
         Some((slot, Some(value)))
     }
 

@@ -70,7 +70,8 @@ impl Settle {
 pub enum Fate {
     /// The shard has given this encoded reply, which may be a refusal.
     Answered(Bytes),
-    /// It has taken effect, but its reply exceeds [`MAX_REPLY_BYTES`](crate::MAX_REPLY_BYTES).
+    /// It has taken effect, but its reply exceeds [`MAX_REPLY_BYTES`](crate::MAX_REPLY_BYTES). A
+    /// shard of release 0.6.0 says this even of an irreplaceable reply.
     Applied,
     /// It has changed nothing, and never will.
     NoEffect,
@@ -92,10 +93,15 @@ impl Settlement {
 
     /// Parses the result of [`ReceiptLedger::settle`](crate::ReceiptLedger::settle). Returns `None`
     /// if it is malformed.
-    pub fn decode(encoded: &[u8]) -> Option<Self> {
+    pub fn decode(encoded: &Bytes) -> Option<Self> {
         let (complete_from, receipts) = encoded.split_first_chunk()?;
         let receipts = entries(receipts)?.into_iter();
-        let replies = receipts.map(|(number, reply)| (number, Bytes::copy_from_slice(reply)));
+        // A short reply must not keep the memory of all others in use.
+        let detach = |reply: &[u8]| {
+            let is_short = reply.len() < encoded.len() / 2;
+            if is_short { Bytes::copy_from_slice(reply) } else { encoded.slice_ref(reply) }
+        };
+        let replies = receipts.map(|(number, reply)| (number, detach(reply)));
         Some(Self { complete_from: u64::from_be_bytes(*complete_from), replies: replies.collect() })
     }
 

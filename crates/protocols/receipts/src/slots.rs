@@ -17,7 +17,7 @@ pub type SlotChange = (usize, Option<Bytes>);
 
 #[derive(Debug)]
 enum Slot {
-    /// This many sessions still need their receipts in the value.
+    /// This many sessions still need their receipts in it. `value` is what is kept in memory.
     Used {
         value: Bytes,
         n_sessions: usize,
@@ -41,11 +41,22 @@ impl Slots {
         self.n_bytes
     }
 
-    /// The value of a used slot.
-    pub(crate) fn value(&self, number: usize) -> &[u8] {
+    /// The number of the last slot.
+    pub(crate) const fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// The memory of the used slots without their values.
+    #[inline]
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        (self.slots.len() - self.free.len()) * SLOT_BYTES
+    }
+
+    /// The value of a slot, if it is used.
+    pub(crate) fn value(&self, number: usize) -> Option<&[u8]> {
         match self.slots.get(number - 1) {
-            Some(Slot::Used { value, .. }) => value,
-            _ => &[],
+            Some(Slot::Used { value, .. }) => Some(value),
+            _ => None,
         }
     }
 

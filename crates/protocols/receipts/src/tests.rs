@@ -1,3 +1,4 @@
+mod irreplaceable;
 mod journal;
 
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ struct Shard {
 impl Shard {
     /// Opens the sessions `0..=7`, each on the connection with its number.
     fn new() -> Self {
-        let mut shard = Self { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
+        let mut shard = Self { ledger: ReceiptLedger::load([]), disk: BTreeMap::new() };
         for id in 0..=ID.0 {
             assert!(shard.ledger.open(SessionId(id), id));
             shard.ledger.resume(SessionId(id), 0);
@@ -52,12 +53,19 @@ impl Shard {
     }
 
     fn fail_over(&mut self) {
-        self.ledger = ReceiptLedger::load(&Vec::from_iter(self.disk.values().cloned()));
+        self.ledger = ReceiptLedger::load(self.disk.values().cloned());
     }
 
     fn fate(&mut self, session: SessionId, number: u64) -> Fate {
-        let settled = self.ledger.settle(Settle { session, from: number });
+        let settled = self
+            .ledger
+            .settle(Settle { session, from: number }, |slot| self.disk.get(&slot).cloned());
         Settlement::decode(&settled).unwrap().fate(number)
+    }
+
+    fn settle_forwarded(&mut self, settle: Settle) -> Settlement {
+        let settled = self.ledger.settle_forwarded(settle, |slot| self.disk.get(&slot).cloned());
+        Settlement::decode(&settled).unwrap()
     }
 }
 
@@ -92,7 +100,7 @@ fn settling_closes_a_session_for_good() {
 }
 
 #[test]
-fn large_replies_are_not_stored() {
+fn large_replies_are_not_stored_if_they_are_replaceable() {
     let mut shard = Shard::new();
     shard.record(ID, 1, &bulk(MAX_REPLY_BYTES), Effect::Changed);
     shard.record(ID, 2, &bulk(MAX_UNCHANGED_REPLY_BYTES), Effect::Unchanged);
@@ -215,7 +223,7 @@ fn format_1_is_read_and_written() {
     let sessions = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x08\0\0\0\0\0\0\0\x02";
     let batch = b"\0\0\0\0\0\0\0\x07\0\0\0\x10\0\0\0\0\0\0\0\x03\0\0\0\x04:3\r\n";
     let disk = BTreeMap::from([(0, Bytes::from_static(sessions)), (1, Bytes::from_static(batch))]);
-    let mut shard = Shard { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
+    let mut shard = Shard { ledger: ReceiptLedger::load([]), disk: BTreeMap::new() };
     shard.ledger.open(ID, 1);
     shard.ledger.resume(ID, 2);
     shard.write(3);
@@ -242,7 +250,7 @@ fn a_router_acknowledges_until_everything_is_covered() {
 
 #[derive(Clone, Debug)]
 enum Event {
-    Write { session: u64, n_bytes: usize },
+    Write { session: u64, n_bytes: usize, effect: Effect },
     Acknowledge { session: u64, lag: u64 },
     Commit,
     Suspend,
@@ -251,8 +259,12 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        20 => (0..3_u64, 0..600_usize)
-            .prop_map(|(session, n_bytes)| Event::Write { session, n_bytes }),
+        16 => (0..3_u64, 0..600_usize).prop_map(|(session, n_bytes)| {
+            Event::Write { session, n_bytes, effect: Effect::Changed }
+        }),
+        4 => (0..3_u64, 0..9_000_usize).prop_map(|(session, n_bytes)| {
+            Event::Write { session, n_bytes, effect: Effect::Irreplaceable }
+        }),
         5 => (0..3_u64, 0..5_u64).prop_map(|(session, lag)| Event::Acknowledge { session, lag }),
         10 => Just(Event::Commit),
         1 => Just(Event::Suspend),
@@ -270,16 +282,16 @@ proptest! {
     ) {
         let mut shard = Shard::new();
         shard.ledger.limit(max_bytes);
-        let mut sizes: [Vec<usize>; 3] = Default::default();
+        let mut sizes: [Vec<(usize, Effect)>; 3] = Default::default();
         let (mut committed, mut unanswered) = ([0; 3], [0; 3]);
         let mut is_complete = max_bytes == usize::MAX;
         for (event, time) in events.into_iter().zip(1..) {
             match event {
-                Event::Write { session, n_bytes } => {
+                Event::Write { session, n_bytes, effect } => {
                     let sizes = &mut sizes[session as usize];
                     let number = sizes.len() as u64;
-                    shard.record(SessionId(session), number, &bulk(n_bytes), Effect::Changed);
-                    sizes.push(n_bytes);
+                    shard.record(SessionId(session), number, &bulk(n_bytes), effect);
+                    sizes.push((n_bytes, effect));
                 }
                 Event::Acknowledge { session, lag } => {
                     let index = session as usize;
@@ -301,8 +313,11 @@ proptest! {
         }
         shard.fail_over();
         for (index, sizes) in sizes.iter().enumerate() {
-            for (number, n_bytes) in sizes.iter().enumerate().skip(unanswered[index] as usize) {
+            let sizes = sizes.iter().enumerate().skip(unanswered[index] as usize);
+            for (number, (n_bytes, effect)) in sizes {
                 let is_committed = number < committed[index];
+                let must_be_kept = is_committed && *effect == Effect::Irreplaceable;
+                let is_complete = is_complete || must_be_kept;
                 match shard.fate(SessionId(index as u64), number as u64) {
                     Fate::Answered(reply) => {
                         let header = format!("${n_bytes}\r\n");
@@ -320,9 +335,7 @@ proptest! {
 #[test]
 fn a_session_that_is_forgotten_early_leaves_all_forwarded_requests_in_doubt() {
     const ORIGIN: Settle = Settle { session: SessionId(1 << 40), from: 0 };
-    let fate = |shard: &mut Shard| {
-        Settlement::decode(&shard.ledger.settle_forwarded(ORIGIN)).unwrap().last_of(0..10)
-    };
+    let fate = |shard: &mut Shard| shard.settle_forwarded(ORIGIN).last_of(0..10);
     let mut shard = Shard::new();
     assert_eq!(fate(&mut shard), (0, Fate::NoEffect));
     for number in [3, 5, 10] {
@@ -337,16 +350,4 @@ fn a_session_that_is_forgotten_early_leaves_all_forwarded_requests_in_doubt() {
     shard.fail_over();
     assert_eq!(fate(&mut shard), (0, Fate::Unknown));
     assert!(!shard.ledger.admits_forwarded(SessionId(100)));
-}
-
-#[test]
-fn a_full_disk_leaves_only_the_forwarded_requests_so_far_in_doubt() {
-    const ORIGIN: Settle = Settle { session: SessionId(1 << 40), from: 0 };
-    let mut shard = Shard::new();
-    shard.ledger.record_forwarded(ORIGIN.session, 3, 0, b"dropped");
-    shard.ledger.suspend();
-    shard.ledger.record_forwarded(ORIGIN.session, 12, 0, b"reply");
-    let settlement = Settlement::decode(&shard.ledger.settle_forwarded(ORIGIN)).unwrap();
-    assert_eq!(settlement.last_of(0..10), (0, Fate::Unknown));
-    assert_eq!(settlement.last_of(10..20), (12, Fate::Answered("reply".into())));
 }

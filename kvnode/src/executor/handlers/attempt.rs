@@ -11,6 +11,7 @@ use transactions::Role;
 
 use super::backend::ShardBackend;
 use super::check_keys;
+use super::receipts::{check_ledger, check_receipt_of};
 use super::transact::{Effects, Finished, Invocation, transact};
 use crate::executor::limits::check_reply;
 use crate::executor::{CommandOutcome, NotRun, ShardState};
@@ -43,8 +44,10 @@ pub(super) fn attempt(
     } else {
         let role = if mode == Mode::First { role_of(spec) } else { Role::Waiter };
         check_keys(state, session, invocation.context.database, call, role)?;
+        check_ledger(&mut state.data, session)?;
     }
     let limits = state.limits.for_session(session);
+    let max_logged_bytes = state.limits.max_logged_bytes();
     let Finished { result, depends_on } = transact(
         state,
         scripts,
@@ -53,15 +56,16 @@ pub(super) fn attempt(
         session.blocked_ranges(),
         (mode != Mode::Peek).then_some(keys.as_slice()),
         |transaction, guards, _| {
-            ShardBackend::with(transaction, guards, invocation.reach, |backend| {
-                let found = runner::attempt(mode, &awaited, call, backend, limits)?;
-                if let Found::Result(Ok(reply)) = &found
-                    && mode != Mode::Peek
-                {
-                    check_reply(session, reply)?;
-                }
-                Ok(found)
-            })
+            let found = ShardBackend::with(transaction, guards, invocation.reach, |backend| {
+                runner::attempt(mode, &awaited, call, backend, limits)
+            })?;
+            if let Found::Result(Ok(reply)) = &found
+                && mode != Mode::Peek
+            {
+                check_reply(session, reply)?;
+                check_receipt_of(transaction, session, reply, max_logged_bytes)?;
+            }
+            Ok(found)
         },
     )?;
     let found = result?;

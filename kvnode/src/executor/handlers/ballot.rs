@@ -80,6 +80,7 @@ pub(super) fn may_vote(
         _ => freezing.next().is_some(),
     };
     !is_freezing
+        && !state.data.writer.receipts().is_full()
         && state.barrier.units_paused_until <= since_boot()
         && state.locks.participant.has_room_for_vote(state.data.writer.votes())
 }
@@ -93,7 +94,8 @@ pub(super) fn settle_forwarded(state: &mut ShardState, session: u64, from: u64) 
         state.report_transactions(since_boot());
         None
     } else {
-        Some(state.data.writer.receipts().settle_forwarded(settle))
+        let (ledger, read_slot) = state.data.writer.receipts_with_slots();
+        Some(ledger.settle_forwarded(settle, read_slot))
     };
     let reply = Reply::Bulk(Response::Settled(settlement).encode());
     CommandOutcome::ReplyWhenDurable(reply, state.data.writer.last_batch())

@@ -11,6 +11,7 @@ use runner::{Call, Scripts, exec_abort_reply, run_queued};
 use store::RecordKey;
 
 use super::backend::ShardBackend;
+use super::receipts::{check_ledger, check_receipt_of};
 use super::transact::{Effects, Finished, Invocation, transact};
 use crate::executor::eviction::check_room;
 use crate::executor::{CommandOutcome, NotRun, ShardState};
@@ -71,6 +72,7 @@ pub(super) fn exec(
         check_room(&mut state.data, Some(invocation.context.database))?;
     }
     state.check_capacity(growth)?;
+    check_ledger(&mut state.data, session)?;
     run_unless_changed(state, scripts, session, invocation, &versions, &queued)
 }
 
@@ -83,6 +85,7 @@ fn run_unless_changed(
     queued: &[Queued<'_>],
 ) -> Result<CommandOutcome, NotRun> {
     let limits = state.limits.for_session(session);
+    let max_logged_bytes = state.limits.max_logged_bytes();
     let keyed = queued.iter().filter(|(_, spec, _)| spec.keys.first > 0);
     let mut has_started = false;
     let Finished { result, depends_on } = transact(
@@ -100,9 +103,13 @@ fn run_unless_changed(
             }
             has_started = true;
             let calls = queued.iter().map(|(command, spec, keys)| Call { command, spec, keys });
-            ShardBackend::with(transaction, guards, invocation.reach, |backend| {
+            let reply = ShardBackend::with(transaction, guards, invocation.reach, |backend| {
                 run_queued(calls, backend, scripts, limits)
-            })
+            })?;
+            if queued.iter().any(|(command, spec, _)| !spec.has_short_reply(command)) {
+                check_receipt_of(transaction, session, &reply, max_logged_bytes)?;
+            }
+            Ok(reply)
         },
     )?;
     let reply = match result {

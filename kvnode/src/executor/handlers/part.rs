@@ -22,7 +22,7 @@ use transactions::{Access, PubSubCommand, Response, TransactionId, Turn, Write};
 use super::backend::ShardBackend;
 use super::ballot::{may_vote, own_session, voted_answer};
 use super::reach::Reach;
-use super::receipts::{admits_receipts, store_receipts};
+use super::receipts::{admits_receipts, check_receipt, store_receipts};
 use super::timing::is_quick;
 use super::transact::Prefetch;
 use crate::executor::check::check_point;
@@ -30,7 +30,7 @@ use crate::executor::eviction::check_room;
 use crate::executor::keys::Guards;
 use crate::executor::locks::LockWaiter;
 use crate::executor::transaction::{OnCold, Transaction};
-use crate::executor::{CommandOutcome, DISK_FULL, NotRun, ShardState, messaging};
+use crate::executor::{CommandOutcome, DISK_FULL, ExecutorLimits, NotRun, ShardState, messaging};
 use plan::Plan;
 use replies::Replies;
 
@@ -93,11 +93,13 @@ pub(super) fn run_part(
 ) -> Result<CommandOutcome, NotRun> {
     let needs_fsync = part.is_atomic && part.roster.members.len() > 1;
     let is_large = part.ticket.is_some();
+    let only_reads = only_reads(&part);
     let plan = Plan::of(&part, &state.range_table);
     let voted = plan
         .as_ref()
         .ok_or(UNFIT)
         .and_then(|it| try_vote(state, scripts, session, prefetch, id, part, it));
+    state.has_voted_for_reads = only_reads && voted.is_ok();
     let now_ms = state.data.clock.expiry_now();
     let (answer, batch) = match voted {
         Ok(results) => (voted_answer(state, id, now_ms, results), state.data.writer.last_batch()),
@@ -116,6 +118,11 @@ pub(super) fn run_part(
         1.. if needs_fsync => CommandOutcome::ReplyWhenDurable(reply, batch),
         _ => CommandOutcome::Reply(reply, batch),
     })
+}
+
+/// Whether a part belongs to a large request that writes on no shard.
+const fn only_reads(part: &Part) -> bool {
+    part.ticket.is_some() && !part.is_atomic
 }
 
 fn try_vote(
@@ -191,7 +198,7 @@ fn check_part(state: &mut ShardState, part: &Part, plan: &Plan) -> Result<(), Ob
             return Err(UNFIT);
         }
     }
-    if !admits_receipts(&mut state.data, &part.receipts) {
+    if state.data.writer.receipts().is_full() || !admits_receipts(&mut state.data, &part.receipts) {
         return Err(UNFIT);
     }
     state.check_memory()?;
@@ -278,10 +285,26 @@ fn stage_part(
         transaction.check_limits()?;
         Ok(replies.push(&reply, time)?)
     });
+    let result =
+        result.and_then(|()| check_replies(&mut transaction, part, plan, &replies, limits));
     let is_large_vote = part.ticket.is_some() && part.roster.members.len() > 1;
     let events = if is_large_vote { transaction.take_events() } else { Vec::new() };
     let writes = end_staging(transaction, part, result)?;
     Ok(Staged { results: replies.finish(), writes, events })
+}
+
+/// Checks that the replies of a part can be stored, unless they cannot be the only copy of data.
+fn check_replies(
+    transaction: &mut Transaction<'_>,
+    part: &Part,
+    plan: &Plan,
+    replies: &Replies,
+    limits: &ExecutorLimits,
+) -> Result<(), Obstacle> {
+    let checked = check_receipt(transaction, replies.n_bytes(), limits.max_logged_bytes());
+    let is_replaceable =
+        || only_reads(part) || plan.calls().all(|(_, it)| it.spec.has_short_reply(it.command));
+    checked.or_else(|error| if is_replaceable() { Ok(()) } else { Err(error.into()) })
 }
 
 /// Takes the writes of a part whose commands have ended with `result`, unless it must not vote.

@@ -1,7 +1,7 @@
 //! Shell. Gives the writes of routers their receipts, and runs the commands that open and settle
 //! sessions (ADR 62). The `receipts` crate keeps them.
 
-use commands::ShardSession;
+use commands::{CommandError, ShardSession};
 use planted::Bug;
 use receipts::{Acknowledgement, Effect, SessionId, Settle};
 use resp::Command;
@@ -11,13 +11,17 @@ use shell::memory::Reservation;
 use store::BlockingLimit;
 use transactions::forwarding::Receipt;
 
-use crate::executor::transaction::ShardData;
+use crate::executor::transaction::{ShardData, Transaction};
 use crate::executor::{CommandOutcome, NotRun, ShardState};
 use crate::memory::UNCOUNTED_BYTES;
 
 const MALFORMED: &str = "ERR only a router can open or settle a session";
 const OUT_OF_STEP: &str = "ERR the router and the shard disagree about this connection's session";
 const SETTLED: &str = "TRYAGAIN this connection's session is closed; the command was not applied";
+const NO_SPACE: &str = "ERR disk full: there is no room to keep the reply until it is delivered; \
+    nothing was applied; request less, read the data and then delete it, or enlarge the volume";
+/// A reply of this size is stored even on a full disk, as the page that a pop rewrites is.
+const MAX_UNCHECKED_BYTES: usize = 4 << 10;
 
 /// A request that is about to run, and needs a receipt.
 #[derive(Clone, Copy)]
@@ -44,19 +48,73 @@ pub(super) fn start_recording(
 /// Stores a request's reply with its writes. No batch may have been sealed since the last one.
 #[inline]
 pub(super) fn record_receipt(
-    data: &mut ShardData,
+    state: &mut ShardState,
     recording: Recording,
     session: &ShardSession,
+    (spec, command): (&CommandSpec, &Command),
     reply: &Reply,
 ) {
-    let writer = &mut data.writer;
+    let only_reads = std::mem::take(&mut state.has_voted_for_reads);
+    let writer = &mut state.data.writer;
     if planted::is(Bug::ReceiptInLaterBatch) {
         writer.seal(BlockingLimit::None);
     }
-    let has_changed = writer.n_effects() != recording.n_effects;
-    let effect = if has_changed { Effect::Changed } else { Effect::Unchanged };
+    let effect = if writer.n_effects() == recording.n_effects {
+        Effect::Unchanged
+    } else if matches!(reply, Reply::Ok) || spec.has_short_reply(command) || only_reads {
+        Effect::Changed
+    } else {
+        Effect::Irreplaceable
+    };
     let number = session.request_number;
     writer.receipts().record(recording.session, number, reply, session.protocol(), effect);
+}
+
+/// Makes a write whose reply may be irreplaceable wait while the ledger is full. Its router retries
+/// it, because a held command would also hold up the acknowledgements that make room.
+#[inline]
+pub(super) fn check_ledger(data: &mut ShardData, session: &ShardSession) -> Result<(), NotRun> {
+    if session.receipts.is_some() && data.writer.receipts().is_full() {
+        return Err(NotRun::Paced);
+    }
+    Ok(())
+}
+
+/// Checks that a reply of `n_bytes` can be stored with the staged writes, which must not commit
+/// otherwise. Both together may take `max_bytes`.
+#[inline]
+pub(super) fn check_receipt(
+    transaction: &mut Transaction<'_>,
+    n_bytes: usize,
+    max_bytes: usize,
+) -> Result<(), CommandError> {
+    if n_bytes <= MAX_UNCHECKED_BYTES {
+        return Ok(());
+    }
+    let limit = max_bytes.saturating_sub(transaction.staged_bytes());
+    if n_bytes > limit {
+        return Err(CommandError::too_large(format!(
+            "ERR reply is over the limit of {limit} bytes that can be stored with these writes; \
+             nothing was applied; request less"
+        )));
+    }
+    let has_space = transaction.shard_data().writer.has_space_for_receipt(n_bytes);
+    if has_space { Ok(()) } else { Err(CommandError::limit(NO_SPACE)) }
+}
+
+/// Like [`check_receipt`], for a client's request, which needs no room unless it has an effect.
+#[inline]
+pub(super) fn check_receipt_of(
+    transaction: &mut Transaction<'_>,
+    session: &ShardSession,
+    reply: &Reply,
+    max_bytes: usize,
+) -> Result<(), CommandError> {
+    let has_effect = transaction.staged_bytes() > 0 || transaction.broker().has_staged();
+    if session.receipts.is_none() || !has_effect {
+        return Ok(());
+    }
+    check_receipt(transaction, reply.n_bytes(), max_bytes)
 }
 
 /// Runs RINGKV.SESSION. It is never held, because it changes no key.
@@ -97,7 +155,8 @@ pub(super) fn settle(
 ) -> Result<CommandOutcome, NotRun> {
     let settle = Settle::parse(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
     state.check_admission(session)?;
-    let reply = Reply::Bulk(state.data.writer.receipts().settle(settle));
+    let (ledger, read_slot) = state.data.writer.receipts_with_slots();
+    let reply = Reply::Bulk(ledger.settle(settle, read_slot));
     // Some of the replies may have been waiting for subscribers.
     state.data.broker.deliveries.await_all();
     if planted::is(Bug::SettleBeforeCommit) {
@@ -116,10 +175,13 @@ pub(in crate::executor) fn charge_receipts(
     receipts_memory.resize(n_bytes.saturating_sub(UNCOUNTED_BYTES));
 }
 
-/// Whether no origin of these forwarded requests has given up on them.
+/// Whether no origin of these forwarded requests has given up on them, and the disk has room for
+/// their replies.
 pub(super) fn admits_receipts(data: &mut ShardData, receipts: &[Receipt]) -> bool {
+    let n_bytes = receipts.iter().map(|receipt| receipt.value.len()).sum();
     let ledger = data.writer.receipts();
     receipts.iter().all(|receipt| ledger.admits_forwarded(SessionId(receipt.session)))
+        && (n_bytes <= MAX_UNCHECKED_BYTES || data.writer.has_space_for_receipt(n_bytes))
 }
 
 /// Stores completed receipts in the open batch, which has the writes of their requests.

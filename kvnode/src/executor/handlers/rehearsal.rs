@@ -96,7 +96,7 @@ impl Executor {
             _ => return None,
         };
         if let Some(recording) = recording {
-            record_receipt(&mut self.state.data, recording, session, &finished.0);
+            record_receipt(&mut self.state, recording, session, (spec, command), &finished.0);
         }
         self.state.metrics.count_command(Some(super::traffic::kind_of(spec, command)));
         Some(finished)

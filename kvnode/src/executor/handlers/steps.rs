@@ -33,6 +33,8 @@ use crate::executor::{
 };
 
 pub(super) const MALFORMED: &str = "ERR RINGKV.TXN takes a step from a router, or DISCARD DAMAGED";
+const TOO_MANY_RECEIPTS: &str =
+    "TRYAGAIN the shard has too many undelivered replies; the command was not applied";
 
 /// Runs a step of an attempt. If it is a commit, it stores the `receipts`.
 pub(super) fn run_step(
@@ -51,6 +53,9 @@ pub(super) fn run_step(
     // The steps that end an attempt are never throttled. They write no more than is prepared.
     let is_throttled = matches!(request, Request::Prepare { .. } | Request::Commit { .. });
     check_points(state, request.points(), is_throttled, request.growth())?;
+    if is_throttled && session.receipts.is_some() && state.data.writer.receipts().is_full() {
+        return Err(TOO_MANY_RECEIPTS.into());
+    }
     // Reading the time may correct TTLs, and those writes revoke read locks too.
     let now_ms = state.now_ms();
     state.revoke_read_locks(None);

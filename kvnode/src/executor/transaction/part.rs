@@ -18,6 +18,11 @@ impl Transaction<'_> {
         self.staged.as_ref().is_some_and(|staged| !staged.events.is_empty())
     }
 
+    /// The size of the staged writes, in bytes.
+    pub(in crate::executor) fn staged_bytes(&self) -> usize {
+        self.staged.as_ref().map_or(0, |staged| staged.n_bytes)
+    }
+
     /// Takes the staged keyspace events, encoded as the messages of a vote.
     pub(in crate::executor) fn take_events(&mut self) -> Vec<PubSubCommand> {
         let context = self.context;

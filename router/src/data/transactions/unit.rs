@@ -39,7 +39,7 @@ const MAX_ATTEMPTS: u8 = 3;
 const MAX_SCRIPT_BYTES: usize = 4 << 10;
 /// A shard might decline a larger request, after it has delayed the other units on its connection.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// The most that the replies of a part may take, so that they fit into its receipt.
+/// The most that the replies of a part may take. A shard of release 0.6.0 stores no larger receipt.
 const MAX_PART_REPLY_BYTES: usize = receipts::MAX_REPLY_BYTES / 16 * 15;
 
 impl Transactions {

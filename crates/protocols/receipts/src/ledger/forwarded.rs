@@ -27,7 +27,7 @@ impl ReceiptLedger {
     pub fn record_forwarded(&mut self, id: SessionId, number: u64, floor: u64, value: &[u8]) {
         self.retain(id);
         self.acknowledge(id, floor);
-        self.put(id, number, value.len(), |out| out.put_slice(value));
+        self.put_irreplaceable(id, number, value.len(), |out| out.put_slice(value));
     }
 
     /// Stops admitting a session. That [needs a commit](Self::needs_commit).
@@ -37,12 +37,16 @@ impl ReceiptLedger {
     }
 
     /// Like [`Self::settle`], for a session that is [fenced](Self::fence).
-    pub fn settle_forwarded(&mut self, settle: Settle) -> Bytes {
+    pub fn settle_forwarded(
+        &mut self,
+        settle: Settle,
+        read_slot: impl Fn(usize) -> Option<Bytes>,
+    ) -> Bytes {
         if self.knows(LOSS) {
             return Bytes::copy_from_slice(&SUSPENDED.to_be_bytes());
         }
         self.retain(settle.session);
-        self.settle(settle)
+        self.settle(settle, read_slot)
     }
 
     /// Records that sessions were forgotten early, and with them perhaps receipts or a fence.

@@ -12,7 +12,7 @@ use invariant::invariant;
 use resp::redis::Message;
 
 use super::{ReceiptLedger, SessionRecord, State};
-use crate::format::{entries, put_entry};
+use crate::format::{entries, put_entry, put_receipts};
 use crate::messages::SessionId;
 
 pub(super) const JOURNAL: SessionId = SessionId(u64::MAX);
@@ -140,12 +140,15 @@ impl ReceiptLedger {
 
     /// Returns the messages from `position` on, with their numbers, or `None` if any is missing.
     pub fn messages_from(&self, position: u64) -> Option<Vec<(u64, Message)>> {
-        let kept = self.sessions.get(&JOURNAL)?.complete_from..=self.journal.position;
-        if !kept.contains(&position) {
+        let session = self.sessions.get(&JOURNAL)?;
+        if !(session.complete_from..=self.journal.position).contains(&position) {
             return None;
         }
         let mut list = BytesMut::new();
-        self.put_entries_from(&mut list, JOURNAL, position);
+        for stored in session.stored.iter().filter(|stored| stored.end > position) {
+            put_receipts(&mut list, self.slots.value(stored.slot)?, |number| number >= position);
+        }
+        put_receipts(&mut list, &session.pending, |number| number >= position);
         let list = list.freeze();
         let decode = |(number, entry)| Some((number, decode(&list.slice_ref(entry))?));
         entries(&list)?.into_iter().map(decode).collect()

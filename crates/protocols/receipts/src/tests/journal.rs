@@ -10,7 +10,7 @@ fn message(payload: impl Into<Bytes>) -> Message {
 impl Shard {
     /// Opens a journal whose first position is 10.
     fn with_journal() -> Self {
-        let mut shard = Self { ledger: ReceiptLedger::load(&[]), disk: BTreeMap::new() };
+        let mut shard = Self { ledger: ReceiptLedger::load([]), disk: BTreeMap::new() };
         assert_eq!(shard.ledger.append_message(&message("early")), None);
         shard.ledger.open_journal(20);
         shard.commit();
@@ -147,4 +147,16 @@ fn feeds_are_stored_like_sessions_for_as_long_as_the_journal() {
     assert!(!shard.ledger.knows(SessionId(3)));
     shard.ledger.close_journal();
     assert!(shard.ledger.journal_feeds().is_empty());
+}
+
+#[test]
+fn a_large_receipt_in_the_same_batch_costs_no_message() {
+    let mut shard = Shard::with_journal();
+    shard.ledger.limit(64 << 10);
+    shard.ledger.open(ID, 1);
+    shard.publish("a");
+    shard.record(ID, 0, &bulk(MAX_REPLY_BYTES), Effect::Irreplaceable);
+    shard.publish("b");
+    shard.publish("c");
+    assert_eq!(shard.n_messages_from(10), Some(3));
 }

@@ -23,6 +23,10 @@ impl Replies {
         Self { encoded: BytesMut::new(), sizes: Vec::new(), max_bytes, started: since_boot() }
     }
 
+    pub(super) fn n_bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
     pub(super) fn n_free_bytes(&self) -> usize {
         self.max_bytes.saturating_sub(self.encoded.len())
     }
