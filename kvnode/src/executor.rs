@@ -45,7 +45,7 @@ use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Store, W
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
-pub(crate) use control::barrier::{MAX_VOTE_WAIT, undecided_votes};
+pub(crate) use control::barrier::MAX_VOTE_WAIT;
 pub(crate) use control::expiry::Expired;
 pub(crate) use control::garbage::{Bookmark, Collected, live_head, preview_collection};
 pub(crate) use control::requests::{

@@ -30,11 +30,9 @@ use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::memory::{MemoryBudget, Reservation};
 use store::{Durability, Store, StoreError};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::executor::{
-    BarrierRequest, BegunHold, ControlRequest, ControlSender, MAX_VOTE_WAIT, undecided_votes,
-};
+use crate::executor::{BarrierRequest, BegunHold, ControlRequest, ControlSender, MAX_VOTE_WAIT};
 use crate::transfer::PauseDeadline;
 use catalog::Catalog;
 pub(crate) use metrics::SnapshotMetrics;
@@ -49,7 +47,7 @@ const PAGE_RESERVATION_BYTES: usize = 18 << 20;
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// Maximum wait for a marker to become durable. It is below the routers' timeout.
 const MAX_MARKER_WAIT: Duration = Duration::from_secs(3);
-/// Interval between checks of whether the votes of units have been decided.
+/// Interval between checks of whether the votes and the committed renames have finished.
 const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval between checks of whether an open snapshot has ended.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -105,13 +103,14 @@ impl Snapshots {
     async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
         self.check_request(id, request)?;
         self.check_leader().await?;
-        let drained = async {
-            while !self.ask(BarrierRequest::Prepare).await?? {
-                sleep(VOTE_POLL_INTERVAL).await;
+        let deadline = Instant::now() + MAX_VOTE_WAIT;
+        while let Err(unfinished) = self.ask(BarrierRequest::Prepare).await?? {
+            if Instant::now() >= deadline {
+                return Err(busy(unfinished));
             }
-            Ok(())
-        };
-        timeout(MAX_VOTE_WAIT, drained).await.map_err(|_| undecided_votes())?
+            sleep(VOTE_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Holds commands until the release or the deadline, and takes the snapshot or logs the marker.

@@ -194,8 +194,8 @@ fn control_barrier(state: &mut ShardState, request: BarrierRequest) -> bool {
         Ok(()) => state.now_ms(),
         Err(_) => state.data.clock.expiry_now(),
     };
-    let ShardState { barrier, data, range_table, locks, .. } = state;
-    let mut context = BarrierContext { data, range_table, locks, started_at, now_ms };
+    let ShardState { barrier, data, range_table, locks, renames, .. } = state;
+    let mut context = BarrierContext { data, range_table, locks, renames, started_at, now_ms };
     barrier.handle(&mut context, request)
 }
 

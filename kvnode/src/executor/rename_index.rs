@@ -40,6 +40,11 @@ impl Renames {
         self.locked.iter().find(is_covered).map(RecordKey::point)
     }
 
+    /// Whether the value of a rename to this shard may be under both names.
+    pub(super) fn has_commit(&self) -> bool {
+        self.intents.values().any(Intents::has_commit)
+    }
+
     /// Replaces the indexed intents of a record.
     pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
         let key = |database: u8| {

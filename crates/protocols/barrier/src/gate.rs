@@ -46,6 +46,12 @@ pub enum Refusal {
     /// The shard cannot tell which transactions have committed.
     #[error("the record of an unfinished transaction cannot be read; see the shard's log")]
     DamagedTransaction,
+    /// The shard has a vote whose outcome it does not know.
+    #[error("a transaction is waiting for another shard or a router")]
+    Voting,
+    /// A rename has written its target, and may not have deleted its source.
+    #[error("a RENAME is waiting for another shard or a router")]
+    Renaming,
 }
 
 /// Why a shard cannot confirm its snapshot.

@@ -184,6 +184,11 @@ impl Intents {
         self.0.is_empty()
     }
 
+    /// Whether a rename to this key has committed, and may have yet to delete its source.
+    pub fn has_commit(&self) -> bool {
+        self.0.iter().any(|intent| intent.state == State::Committed)
+    }
+
     /// The databases in which the key is locked. All commands on it must wait, including reads.
     pub fn locked_databases(&self) -> impl Iterator<Item = u8> {
         let locks = self.0.iter().filter(|intent| intent.state == State::Locked);

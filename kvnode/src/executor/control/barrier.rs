@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use barrier::{Gate, Refusal};
+use barrier::{Gate, MIN_HOLD_INTERVAL, Refusal};
 use engine::LogMarker;
 use planted::Bug;
 use shard_api::{Problem, SnapshotId};
@@ -15,11 +15,12 @@ use store::TransactionRecordKind;
 use super::requests::{BarrierRequest, BegunHold};
 use crate::executor::locks::Locks;
 use crate::executor::range_table::{Claims, RangeTable};
+use crate::executor::rename_index::Renames;
 use crate::executor::transaction::ShardData;
 
-/// How long the preparation of a barrier waits for the shard's votes to be decided.
+/// How long the preparation of a barrier waits for the shard's votes and committed renames.
 pub(crate) const MAX_VOTE_WAIT: Duration = Duration::from_secs(2);
-/// How long units stay paused beyond that, if no hold follows.
+/// How long units and renames stay paused beyond that, if no hold follows.
 const HOLD_MARGIN: Duration = Duration::from_millis(500);
 
 /// A shard's part in the barriers of snapshots.
@@ -28,6 +29,8 @@ pub(in crate::executor) struct Barrier {
     pub(in crate::executor) gate: Gate<Claims>,
     /// Until when parts of units are declined, measured since system boot.
     pub(in crate::executor) units_paused_until: Duration,
+    /// Until when no rename commits, likewise.
+    pub(in crate::executor) renames_paused_until: Duration,
 }
 
 /// What a step of the barrier borrows from the executor.
@@ -35,6 +38,7 @@ pub(super) struct BarrierContext<'a> {
     pub(super) data: &'a mut ShardData,
     pub(super) range_table: &'a RangeTable,
     pub(super) locks: &'a Locks,
+    pub(super) renames: &'a Renames,
     /// When the step started, as the time since boot.
     pub(super) started_at: Duration,
     /// The time against which TTLs are checked, in Unix milliseconds.
@@ -52,15 +56,15 @@ impl Barrier {
             BarrierRequest::Prepare(reply) => {
                 let checked = self.check_hold(context);
                 if checked.is_ok() {
-                    self.units_paused_until = context.started_at + MAX_VOTE_WAIT + HOLD_MARGIN;
+                    self.pause(context.started_at);
                 }
-                drop(reply.send(checked.map(|()| !has_votes(context))));
+                drop(reply.send(checked.map(|()| check_finished(context))));
             }
             BarrierRequest::Hold(id, max_pause, marker, reply) => {
                 drop(reply.send(self.hold(context, id, max_pause, marker)));
             }
             BarrierRequest::Release(id, reply) => {
-                self.units_paused_until = Duration::ZERO;
+                (self.units_paused_until, self.renames_paused_until) = Default::default();
                 drop(reply.send(self.gate.release(
                     id.0,
                     &context.range_table.claims(),
@@ -70,6 +74,15 @@ impl Barrier {
             }
         }
         false
+    }
+
+    /// Keeps what a hold must wait for from starting. Unlike units, renames have no other way to
+    /// run, so they get a turn even if barriers keep failing.
+    fn pause(&mut self, now: Duration) {
+        self.units_paused_until = now + MAX_VOTE_WAIT + HOLD_MARGIN;
+        if self.renames_paused_until + MIN_HOLD_INTERVAL <= now {
+            self.renames_paused_until = self.units_paused_until;
+        }
     }
 
     fn check_hold(&self, context: &BarrierContext<'_>) -> Result<(), Problem> {
@@ -90,9 +103,7 @@ impl Barrier {
         marker: Option<LogMarker>,
     ) -> Result<BegunHold, Problem> {
         self.check_hold(context)?;
-        if has_votes(context) {
-            return Err(undecided_votes());
-        }
+        check_finished(context).map_err(busy)?;
         let participant = &context.locks.participant;
         if let Some(marker) = marker {
             // For a snapshot, the release finds out whether a damaged record matters.
@@ -114,14 +125,13 @@ impl Barrier {
     }
 }
 
-/// If no shard has a vote during its hold, each unit is applied either everywhere or nowhere.
-fn has_votes(context: &BarrierContext<'_>) -> bool {
-    context.locks.participant.has_vote_in(|_| true) && !planted::is(Bug::BarrierIgnoresVotes)
-}
-
-/// The refusal of a shard that still has votes.
-pub(crate) fn undecided_votes() -> Problem {
-    Problem::new(503, "busy", "a transaction is waiting for another shard or a router")
+/// If this passes on every shard during its hold, each unit is applied either everywhere or
+/// nowhere, and each renamed key has one name.
+fn check_finished(context: &BarrierContext<'_>) -> Result<(), Refusal> {
+    if context.locks.participant.has_vote_in(|_| true) && !planted::is(Bug::BarrierIgnoresVotes) {
+        return Err(Refusal::Voting);
+    }
+    if context.renames.has_commit() { Err(Refusal::Renaming) } else { Ok(()) }
 }
 
 fn busy(refusal: Refusal) -> Problem {

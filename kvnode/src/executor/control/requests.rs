@@ -157,8 +157,9 @@ pub(crate) struct ReplicaSample {
 /// A step of a snapshot's barrier, with the channel for its result.
 #[derive(Debug)]
 pub(crate) enum BarrierRequest {
-    /// Checks that a hold could begin, and pauses units. Returns whether no vote is left.
-    Prepare(oneshot::Sender<Result<bool, Problem>>),
+    /// Checks that a hold could begin, and pauses units and renames. The inner result says what
+    /// has yet to finish.
+    Prepare(oneshot::Sender<Result<Result<(), barrier::Refusal>, Problem>>),
     /// Holds commands for at most this long, and logs the marker if there is one.
     Hold(SnapshotId, Duration, Option<LogMarker>, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.

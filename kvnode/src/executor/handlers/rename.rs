@@ -14,6 +14,7 @@ use resp::Command;
 use resp::commands::check_key_length;
 use resp::redis::EventClasses;
 use ring::{KeyHash, PageRange, RangeSet};
+use shell::clock::since_boot;
 use store::{Record, RecordKey, Scope, StoreError};
 
 use crate::executor::keys::Guards;
@@ -59,6 +60,10 @@ pub(super) fn rename(
     state.locks.participant.note_written(key.point(), None);
     let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
     state.check_capacity(growth)?;
+    let commits = matches!(request.step, Step::Commit(_) | Step::Install(_));
+    if commits && since_boot() < state.barrier.renames_paused_until {
+        return Err(state.guards(session, database).lock_refusal(key.point()));
+    }
 
     let now_ms = state.now_ms();
     let max_bytes = state.limits.max_value_bytes;

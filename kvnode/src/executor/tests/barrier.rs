@@ -1,4 +1,4 @@
-use ::barrier::Unconfirmed;
+use ::barrier::{Refusal, Unconfirmed};
 use shard_api::{Problem, SnapshotId};
 
 use super::*;
@@ -6,6 +6,10 @@ use super::*;
 const ID: SnapshotId = SnapshotId(1);
 
 impl Fixture {
+    pub(super) fn prepare_hold(&mut self) -> Result<(), Refusal> {
+        self.control(|reply| ControlRequest::Barrier(BarrierRequest::Prepare(reply))).unwrap()
+    }
+
     pub(super) fn hold(&mut self, max_pause: Duration) -> Result<BegunHold, Problem> {
         self.control(|reply| {
             ControlRequest::Barrier(BarrierRequest::Hold(ID, max_pause, None, reply))

@@ -51,6 +51,34 @@ fn a_locked_key_blocks_commands_until_its_rename_is_decided() {
 }
 
 #[test]
+fn no_hold_begins_while_a_value_may_have_both_names() {
+    let (mut fixture, commit) = locked();
+    fixture.call("RINGKV.RENAME b a 1 OPEN");
+    assert_eq!(fixture.call_command(&commit), "1");
+    fixture.sync();
+    let mut fixture = Fixture::on(Arc::clone(&fixture.engine), START_MS);
+    for step in ["a b 1 DELETE", "b a 1 FORGET"] {
+        assert_eq!(fixture.prepare_hold(), Err(::barrier::Refusal::Renaming));
+        assert!(fixture.hold(Duration::MAX).unwrap_err().detail.contains("RENAME"));
+        assert_eq!(fixture.call(&format!("RINGKV.RENAME {step}")), "1");
+    }
+    fixture.hold(Duration::MAX).unwrap();
+}
+
+#[test]
+fn a_rename_does_not_commit_between_the_preparation_of_a_barrier_and_its_release() {
+    let (mut fixture, commit) = locked();
+    fixture.call("RINGKV.RENAME b a 1 OPEN");
+    assert_eq!(fixture.prepare_hold(), Ok(()));
+    let Fixture { executor, client, .. } = &mut fixture;
+    let outcome = executor.execute(client, &commit, Prefetch::NotStarted, ServerInfo::default);
+    assert!(matches!(outcome, CommandOutcome::Hold(Hold::RangeTable(_))), "{outcome:?}");
+    fixture.hold(Duration::MAX).unwrap();
+    fixture.release().unwrap();
+    assert_eq!(fixture.call_command(&commit), "1");
+}
+
+#[test]
 fn an_aborted_rename_cannot_commit() {
     let (mut fixture, commit) = locked();
     fixture.call("SET b old");

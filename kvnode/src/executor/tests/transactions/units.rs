@@ -328,13 +328,10 @@ fn a_full_disk_takes_no_part_but_still_finishes_votes() {
 #[test]
 fn a_barrier_pauses_units_and_waits_for_the_votes() {
     let mut shard = voter();
-    let prepare = |shard: &mut Fixture| {
-        shard.control(|reply| ControlRequest::Barrier(BarrierRequest::Prepare(reply))).unwrap()
-    };
     shard.vote(1, &["GET a"]);
-    assert!(!prepare(&mut shard) && shard.hold(Duration::MAX).is_err());
+    assert!(shard.prepare_hold().is_err() && shard.hold(Duration::MAX).is_err());
     shard.send(1, &COMMIT);
-    assert!(prepare(&mut shard));
+    assert_eq!(shard.prepare_hold(), Ok(()));
     assert_eq!(shard.try_part(2, part(&["SET b 1"])), Err(Decline::Unfit));
     shard.hold(Duration::MAX).unwrap();
     assert_eq!(shard.try_part(3, part(&["SET b 1"])), Err(Decline::Unfit));
