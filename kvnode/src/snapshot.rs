@@ -23,12 +23,12 @@ use handoff::Shard;
 use parking_lot::Mutex;
 use ring::{RangeSet, RingRange};
 use shard_api::{
-    Committed, Confirmation, HoldRequest, MarkerRequest, PageQuery, Problem, SnapshotId,
-    SnapshotPage,
+    Committed, Confirmation, HoldRequest, MAX_RELEASE_WAIT, MarkerRequest, PageQuery, Problem,
+    SnapshotId, SnapshotPage,
 };
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::memory::{MemoryBudget, Reservation};
-use store::{Durability, Store, StoreError};
+use store::{Durability, PendingSnapshot, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,14 +39,13 @@ pub(crate) use metrics::SnapshotMetrics;
 use reads::Reads;
 pub(crate) use routes::routes;
 
-/// Maximum wait for a quorum to confirm this replica's leadership.
-const MAX_LEASE_WAIT: Duration = Duration::from_secs(1);
+/// Maximum wait for a quorum to confirm this replica's leadership. On slow disks, that takes
+/// several fsyncs. With [`MAX_RELEASE_WAIT`], it is below the routers' timeout for a release.
+const MAX_LEASE_WAIT: Duration = Duration::from_secs(4);
 /// Reserved for reading a page, which may end with a large value, until its size is known.
 const PAGE_RESERVATION_BYTES: usize = 18 << 20;
 /// Maximum wait for that reservation.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
-/// Maximum wait for a marker to become durable. It is below the routers' timeout.
-const MAX_MARKER_WAIT: Duration = Duration::from_secs(3);
 /// Interval between checks of whether the votes and the committed renames have finished.
 const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval between checks of whether an open snapshot has ended.
@@ -75,7 +74,9 @@ struct Shared {
 struct Held {
     id: SnapshotId,
     begun: BegunHold,
-    has_marker: bool,
+    /// Reports that the snapshot is in the catalog, and cancels it if it is dropped before then.
+    /// It is `None` for a marker.
+    opened: Option<oneshot::Receiver<Result<(), Problem>>>,
 }
 
 struct OpenSnapshot {
@@ -102,7 +103,16 @@ impl Snapshots {
     /// Checks that a hold would succeed, so that a barrier that cannot complete holds no command.
     async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
         self.check_request(id, request)?;
-        self.check_leader().await?;
+        // Units stay paused only for as long as every shard's preparation may take.
+        let leads = async {
+            let checked = timeout(MAX_VOTE_WAIT, self.check_leader()).await;
+            checked.unwrap_or_else(|_| Err(unconfirmed(Unconfirmed::NotLeader)))
+        };
+        tokio::try_join!(leads, self.drain()).map(drop)
+    }
+
+    /// Pauses units and renames, and waits for those that a hold must not interrupt.
+    async fn drain(&self) -> Result<(), Problem> {
         let deadline = Instant::now() + MAX_VOTE_WAIT;
         while let Err(unfinished) = self.ask(BarrierRequest::Prepare).await?? {
             if Instant::now() >= deadline {
@@ -113,22 +123,24 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Holds commands until the release or the deadline, and takes the snapshot or logs the marker.
+    /// Holds commands until the release or the deadline, and requests a snapshot or logs a marker.
+    /// The response does not wait for the disk, or a slow one would make every hold lapse.
     async fn hold(&self, id: SnapshotId, request: HoldRequest) -> Result<Committed, Problem> {
         let max_pause = self.check_request(id, request)?;
         let marker = match request.marker {
             Some(marker) => Some(self.new_marker(id, marker).await?),
             None => None,
         };
-        let begun = self.ask(|reply| BarrierRequest::Hold(id, max_pause, marker, reply)).await??;
+        let mut begun =
+            self.ask(|reply| BarrierRequest::Hold(id, max_pause, marker, reply)).await??;
         self.shared.metrics.holds.inc();
-        let has_marker = marker.is_some();
-        if !has_marker && let Err(problem) = self.take(id, &begun, max_pause).await {
-            self.end(id).await;
-            return Err(problem);
-        }
+        let opened = begun.snapshot.take().map(|pending| {
+            let (sender, opened) = oneshot::channel();
+            shell::task::spawn(Arc::clone(&self.shared).open(id, pending, begun.now_ms, sender));
+            opened
+        });
         let ids = begun.decisions.iter().copied().collect();
-        *self.shared.held.lock() = Some(Held { id, begun, has_marker });
+        *self.shared.held.lock() = Some(Held { id, begun, opened });
         Ok(Committed { ids })
     }
 
@@ -168,40 +180,29 @@ impl Snapshots {
         if is_exhausted { Err(busy("its disk is full; delete keys or add space")) } else { Ok(()) }
     }
 
-    async fn take(&self, id: SnapshotId, hold: &BegunHold, limit: Duration) -> Result<(), Problem> {
-        let BegunHold { pending, now_ms, .. } = *hold;
-        let mut released = self.store.released_watch();
-        let committed = released.wait_for(|batch| pending.allows_snapshot(*batch));
-        if !timeout(limit, committed).await.is_ok_and(|committed| committed.is_ok()) {
-            return Err(unconfirmed(Unconfirmed::Lapsed));
-        }
-        let data = self.store.snapshot().map_err(problem_of)?;
-        let snapshot = Arc::new(OpenSnapshot { data, now_ms });
-        let entry = Arc::clone(&snapshot);
-        self.shared.edit(|catalog| catalog.insert(id, entry, since_boot())).map_err(busy)?;
-        shell::task::spawn(Arc::clone(&self.shared).close_when_ended(id, snapshot));
-        Ok(())
-    }
-
     /// Resumes commands, and confirms the marker or the snapshot. An unconfirmed one is discarded.
     async fn release(&self, id: SnapshotId, committed: Committed) -> Result<Confirmation, Problem> {
-        let confirmed = match self.ask(|reply| BarrierRequest::Release(id, reply)).await? {
+        let released = self.ask(|reply| BarrierRequest::Release(id, reply)).await?;
+        // Another hold may begin while this one waits for its confirmation.
+        let held = self.shared.held.lock().take_if(|held| released.is_ok() && held.id == id);
+        let confirmed = match released {
             Ok(released) => released.confirm(self.is_leader().await),
             // This may be a repeated request, which must not discard a confirmed snapshot.
             Err(error @ Unconfirmed::Unknown) => return Err(unconfirmed(error)),
             Err(error) => Err(error),
         };
-        let discard = |_: &Problem| self.shared.edit(|catalog| catalog.remove(id));
+        let discard = |_: &Problem| self.shared.discard(id);
         let (claims, pause) = confirmed.map_err(unconfirmed).inspect_err(discard)?;
         let ranges = claims.ranges.ranges();
         let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        let held = self.shared.held.lock().take_if(|held| held.id == id);
-        let held = held.ok_or_else(|| unconfirmed(Unconfirmed::Unknown)).inspect_err(discard)?;
-        if held.has_marker {
-            self.await_marker(held.begun.pending).await?;
-        } else {
-            self.complete(held, ranges.clone(), committed).await.inspect_err(discard)?;
+        let Held { begun, opened, .. } =
+            held.ok_or_else(|| unconfirmed(Unconfirmed::Unknown)).inspect_err(discard)?;
+        if let Some(opened) = opened {
+            wait_for_commit(opened).await.flatten().inspect_err(discard)?;
+            self.complete(id, begun, ranges.clone(), committed).await.inspect_err(discard)?;
             tracing::info!(%id, pause_us, "took a snapshot");
+        } else {
+            self.await_marker(begun.pending).await?;
         }
         self.shared.metrics.pause_seconds.observe(pause.as_secs_f64());
         let table_bytes = self.store.table_statistics().uncompressed_bytes;
@@ -213,15 +214,14 @@ impl Snapshots {
             self.store.request_sync();
         }
         let mut durable = self.store.durable_watch();
-        let synced = durable.wait_for(|batch| pending.allows_snapshot(*batch));
-        let is_durable = timeout(MAX_MARKER_WAIT, synced).await.is_ok_and(|it| it.is_ok());
-        if is_durable { Ok(()) } else { Err(busy("the marker was not committed in time")) }
+        wait_for_commit(durable.wait_for(|batch| *batch >= pending.last_batch())).await.map(drop)
     }
 
     /// Adds the committed intents to a snapshot, and opens it for readers.
     async fn complete(
         &self,
-        Held { id, begun, .. }: Held,
+        id: SnapshotId,
+        begun: BegunHold,
         ranges: RangeSet,
         Committed { ids: committed }: Committed,
     ) -> Result<(), Problem> {
@@ -244,7 +244,7 @@ impl Snapshots {
     /// Ends the hold and the snapshot with this ID, if they exist.
     async fn end(&self, id: SnapshotId) {
         let _ = self.ask(|reply| BarrierRequest::Release(id, reply)).await;
-        self.shared.edit(|catalog| catalog.remove(id));
+        self.shared.discard(id);
     }
 
     /// Restarts the snapshot's idle timeout, and returns its ranges.
@@ -307,7 +307,7 @@ impl Snapshots {
     ) -> Result<T, Problem> {
         let (reply, response) = oneshot::channel();
         let _ = self.control.send(ControlRequest::Barrier(request(reply)));
-        response.await.map_err(|_| Problem::new(503, "stopping", "the shard is shutting down"))
+        response.await.map_err(|_| stopping())
     }
 
     fn wrong_shard(&self) -> Problem {
@@ -322,6 +322,35 @@ impl Shared {
         let result = edit(&mut catalog);
         self.metrics.open.set(i64::try_from(catalog.len()).unwrap_or(i64::MAX));
         result
+    }
+
+    /// Removes a snapshot, or cancels it if it has yet to be taken.
+    fn discard(&self, id: SnapshotId) {
+        self.held.lock().take_if(|held| held.id == id);
+        self.edit(|catalog| catalog.remove(id));
+    }
+
+    /// Adds a snapshot to the catalog as soon as it is taken, so that it expires without a release.
+    async fn open(
+        self: Arc<Self>,
+        id: SnapshotId,
+        pending: PendingSnapshot,
+        now_ms: u64,
+        mut opened: oneshot::Sender<Result<(), Problem>>,
+    ) {
+        let taken = tokio::select! {
+            biased;
+            () = opened.closed() => return,
+            taken = pending => taken.map_err(|_| stopping()),
+        };
+        let inserted = taken.and_then(|data| {
+            let snapshot = Arc::new(OpenSnapshot { data: data.map_err(problem_of)?, now_ms });
+            let entry = Arc::clone(&snapshot);
+            self.edit(|catalog| catalog.insert(id, entry, since_boot())).map_err(busy)?;
+            shell::task::spawn(Arc::clone(&self).close_when_ended(id, snapshot));
+            Ok(())
+        });
+        let _ = opened.send(inserted);
     }
 
     fn renew(&self, id: SnapshotId) -> Result<(Arc<OpenSnapshot>, RangeSet), Problem> {
@@ -352,6 +381,21 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     shell::blocking::run(work).await.map_err(|error| Problem::new(500, "failed", error.to_string()))
+}
+
+/// Waits for the writes before a hold. `committed` fails if the store has closed.
+async fn wait_for_commit<T, E>(
+    committed: impl Future<Output = Result<T, E>>,
+) -> Result<T, Problem> {
+    let too_slow = |_| {
+        let seconds = MAX_RELEASE_WAIT.as_secs();
+        busy(format_args!("its writes were not committed within {seconds} s; check its disk"))
+    };
+    timeout(MAX_RELEASE_WAIT, committed).await.map_err(too_slow)?.map_err(|_| stopping())
+}
+
+fn stopping() -> Problem {
+    Problem::new(503, "stopping", "the shard is shutting down")
 }
 
 fn unconfirmed(error: Unconfirmed) -> Problem {

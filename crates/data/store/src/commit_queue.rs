@@ -11,6 +11,7 @@ use planted::Bug;
 use tokio::time::Instant;
 
 use super::group_commit::GroupCommit;
+use super::pending_snapshot::SnapshotSender;
 use super::{BatchNo, MetaKey, Op, StoreError};
 
 /// Size limit for merging batches into one commit. A larger batch is committed on its own.
@@ -46,6 +47,8 @@ pub(super) struct Queue {
     /// Batches have been dequeued, but their commit has not completed.
     pub(super) is_committing: bool,
     pub(super) group: Option<GroupCommit>,
+    /// The batches after which a snapshot is due, so that no later batch may share their commit.
+    pub(super) snapshots: VecDeque<(BatchNo, SnapshotSender)>,
     /// When the oldest unsynced commit must be on disk.
     pub(super) sync_at: Option<Instant>,
     /// A sync is in progress. Only one runs at a time.
@@ -96,8 +99,9 @@ impl Queue {
                 break;
             }
             let has_marker = matches!(batch.meta.as_deref(), Some([.., (MetaKey::LogMarker, _)]));
+            let has_snapshot = self.snapshots.iter().any(|(no, _)| *no == batch.no);
             taken.extend(self.batches.pop_front());
-            if has_marker && !planted::is(Bug::MarkerJoinsLaterWrites) {
+            if has_snapshot || has_marker && !planted::is(Bug::MarkerJoinsLaterWrites) {
                 break;
             }
         }

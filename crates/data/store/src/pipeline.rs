@@ -63,7 +63,7 @@ pub struct Pipeline {
     has_threads: bool,
     /// The commit lock, held while running or starting a commit.
     commit_lock: Mutex<()>,
-    queue: Mutex<Queue>,
+    pub(super) queue: Mutex<Queue>,
     work: Condvar,
     done: Condvar,
     /// A lock-free copy of `released`, because the data thread reads it for every reply.
@@ -449,6 +449,7 @@ impl Pipeline {
         );
         self.released_no.store(commit.last, Ordering::Release);
         publish_if_higher(&self.released, commit.last);
+        self.take_due_snapshots(&mut queue);
         queue.is_committing = false;
         self.done.notify_all();
         // A needless wakeup would take CPU time from the data thread when it serves one writer.

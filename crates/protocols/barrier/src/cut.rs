@@ -50,7 +50,7 @@ impl Cut {
         Self { shards: vec![Progress::Requested; n_shards] }
     }
 
-    /// Records that a shard is holding commands and has taken its snapshot.
+    /// Records that a shard is holding commands.
     pub fn on_held(&mut self, shard: usize) {
         if let Some(progress @ Progress::Requested) = self.shards.get_mut(shard) {
             *progress = Progress::Holding;

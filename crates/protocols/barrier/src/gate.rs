@@ -151,6 +151,7 @@ impl<C: PartialEq> Gate<C> {
 
 /// The writes that were executed before a hold began. The snapshot must include them, because they
 /// may be acknowledged during the hold, and their clients may then write to a shard not yet held.
+/// The hold need not last until they are committed, but the confirmation waits for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[must_use]
 pub struct PendingCommit {
@@ -158,9 +159,9 @@ pub struct PendingCommit {
 }
 
 impl PendingCommit {
-    /// Whether the snapshot may be taken, given the newest committed batch.
-    pub fn allows_snapshot(self, committed_batch: u64) -> bool {
-        committed_batch >= self.last_batch || planted::is(Bug::SnapshotBeforeCommit)
+    /// The batch after whose commit the snapshot is taken, before any later batch is committed.
+    pub fn last_batch(self) -> u64 {
+        if planted::is(Bug::SnapshotBeforeCommit) { 0 } else { self.last_batch }
     }
 }
 

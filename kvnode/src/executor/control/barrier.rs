@@ -115,11 +115,15 @@ impl Barrier {
         let claims = context.range_table.claims();
         let last_batch = context.data.writer.last_batch();
         let pending = self.gate.hold(id.0, claims, last_batch, since_boot(), max_pause);
+        let pending = pending.map_err(busy)?;
         let intents = participant.records().filter(|it| it.kind == TransactionRecordKind::Intent);
         Ok(BegunHold {
             decisions: participant.decisions().collect(),
             intents: intents.collect(),
-            pending: pending.map_err(busy)?,
+            pending,
+            snapshot: marker
+                .is_none()
+                .then(|| context.data.writer.snapshot_after(pending.last_batch())),
             now_ms: context.now_ms,
         })
     }

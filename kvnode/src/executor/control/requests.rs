@@ -13,7 +13,7 @@ use handoff::{HandoffId, Version};
 use ring::{DatabaseSet, PageRange, Point, RangeSet};
 use shard_api::view::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
-use store::{BatchNo, Flushes, RecordKey, TransactionRecord};
+use store::{BatchNo, Flushes, PendingSnapshot, RecordKey, TransactionRecord};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::eviction::Lane;
@@ -160,19 +160,21 @@ pub(crate) enum BarrierRequest {
     /// Checks that a hold could begin, and pauses units and renames. The inner result says what
     /// has yet to finish.
     Prepare(oneshot::Sender<Result<Result<(), barrier::Refusal>, Problem>>),
-    /// Holds commands for at most this long, and logs the marker if there is one.
+    /// Holds commands for at most this long, and logs the marker or else requests a snapshot.
     Hold(SnapshotId, Duration, Option<LogMarker>, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.
     Release(SnapshotId, oneshot::Sender<Result<Released<Claims>, Unconfirmed>>),
 }
 
 /// Confirms that commands are being held.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct BegunHold {
     /// The IDs of the transactions that the shard has decided.
     pub(crate) decisions: Vec<u64>,
     pub(crate) intents: Vec<TransactionRecord>,
     pub(crate) pending: PendingCommit,
+    /// `None` if the hold has logged a marker instead.
+    pub(crate) snapshot: Option<PendingSnapshot>,
     /// The time against which TTLs are checked, in Unix milliseconds.
     pub(crate) now_ms: u64,
 }

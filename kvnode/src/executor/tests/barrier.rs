@@ -28,7 +28,7 @@ fn every_kind_of_write_is_held_until_the_release() {
     let mut fixture = Fixture::new();
     let batch = fixture.batch_of("SET k before");
     let pending = fixture.hold(Duration::MAX).unwrap().pending;
-    assert_eq!([batch - 1, batch].map(|batch| pending.allows_snapshot(batch)), [false, true]);
+    assert_eq!(pending.last_batch(), batch);
     fixture.call("MULTI");
     fixture.call("SET k after");
     let is_held = |outcome| matches!(outcome, CommandOutcome::Hold(Hold::Barrier(_)));
@@ -49,6 +49,29 @@ fn every_kind_of_write_is_held_until_the_release() {
     assert_eq!(fixture.executor.state.data.writer.last_batch(), batch);
     assert_eq!(fixture.release(), Ok(RangeSet::full()));
     assert_eq!(fixture.reply("GET k"), Reply::Bulk("before".into()));
+}
+
+#[test]
+fn commands_resume_before_the_disk_has_the_snapshot_and_stay_out_of_it() {
+    let mut fixture = Fixture::new();
+    fixture.call("SET k oldest");
+    fixture.sync();
+    fixture.engine.hold();
+    for line in ["SET k old", "SET k sealed"] {
+        fixture.call(line);
+        fixture.executor.seal(BlockingLimit::None);
+    }
+    fixture.call("SET open 1");
+    let mut pending = fixture.hold(Duration::MAX).unwrap().snapshot.unwrap();
+    assert_eq!(fixture.release(), Ok(RangeSet::full()));
+    assert_eq!(fixture.call("MSET k later new 1"), "OK");
+    fixture.executor.seal(BlockingLimit::None);
+    assert!(pending.try_recv().is_err());
+    fixture.engine.resume();
+    fixture.sync();
+    let snapshot = pending.try_recv().unwrap().unwrap();
+    let value = |key: &str| snapshot.get(&RecordKey::new(key.as_bytes())).unwrap()?.value;
+    assert_eq!(["k", "open", "new"].map(value), [Some("sealed".into()), Some("1".into()), None]);
 }
 
 #[test]

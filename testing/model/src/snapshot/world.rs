@@ -44,8 +44,8 @@ pub(crate) enum Action {
     StartBarrier,
     /// The replica receives the router's request to its shard.
     Receive(usize),
-    TakeSnapshot(usize),
     CheckLease(usize),
+    Confirm(usize),
     /// The replica's clock passes the deadline of its hold, far enough to allow another hold.
     Lapse(usize),
     /// The router gives up on a shard. Its request may still arrive.
@@ -73,6 +73,7 @@ struct Replica {
     last_batch: u8,
     committed_batch: u8,
     stage: Stage,
+    snapshot: Snapshot,
 }
 
 /// A replica's progress in the router's barrier.
@@ -80,9 +81,18 @@ struct Replica {
 enum Stage {
     #[default]
     Idle,
-    AwaitingCommit(PendingCommit),
-    Snapshotted(Values),
-    AwaitingLease(Values, Released<Claims>),
+    Holding,
+    AwaitingLease(Released<Claims>),
+    /// It was the leader after the release, and confirms these claims once it has its snapshot.
+    AwaitingSnapshot(Claims),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Snapshot {
+    #[default]
+    None,
+    Pending(PendingCommit),
+    Taken(Values),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -153,6 +163,15 @@ impl Replica {
         let pending = held.ok()?;
         self.held_at = self.now;
         Some(pending)
+    }
+
+    /// The store does this as a part of the hold, and of each commit.
+    fn take_due_snapshot(&mut self) {
+        if let Snapshot::Pending(pending) = self.snapshot
+            && pending.last_batch() <= self.committed_batch.into()
+        {
+            self.snapshot = Snapshot::Taken(self.committed);
+        }
     }
 }
 
@@ -227,7 +246,7 @@ impl World {
         add(!is_running, Action::StartBarrier);
         add(is_running && faults > 0, Action::KillRouter);
         for (index, replica) in self.replicas.iter().enumerate() {
-            add(matches!(replica.stage, Stage::AwaitingCommit(_)), Action::TakeSnapshot(index));
+            add(matches!(replica.stage, Stage::AwaitingSnapshot(_)), Action::Confirm(index));
             add(matches!(replica.stage, Stage::AwaitingLease(..)), Action::CheckLease(index));
         }
         let leaders = &self.replicas[..SHARDS];
@@ -255,6 +274,7 @@ impl World {
                 let leader = &mut self.replicas[shard];
                 let write = leader.last_batch;
                 (leader.committed[key_of(write)], leader.committed_batch) = (write, write);
+                leader.take_due_snapshot();
                 self.n_acknowledged = write;
             }
             Action::StartBarrier => {
@@ -267,7 +287,7 @@ impl World {
                 });
             }
             Action::Receive(index) => self.receive(index)?,
-            Action::TakeSnapshot(index) => self.take_snapshot(index)?,
+            Action::Confirm(index) => self.confirm(index)?,
             Action::CheckLease(index) => self.check_lease(index)?,
             Action::Lapse(index) => self.replicas[index].now += MAX_PAUSE + MIN_HOLD_INTERVAL,
             Action::TimeOut(shard) => {
@@ -294,16 +314,29 @@ impl World {
             Action::Failover(shard) => self.fail_over(shard),
             Action::Regrant => {
                 self.budget.regrants -= 1;
+                // A pending write is concurrent with the loss, so it may take effect before it.
+                let mut executed = self.committed_values();
+                for leader in self.replicas[..SHARDS].iter().filter(|it| it.has_pending_write()) {
+                    executed[key_of(leader.last_batch)] = leader.last_batch;
+                }
+                self.record_instant(executed);
                 self.change_owner(0);
             }
         }
-        let now: Values = std::array::from_fn(|key| self.replicas[self.owners[key]].committed[key]);
+        self.record_instant(self.committed_values());
+        Some(())
+    }
+
+    fn committed_values(&self) -> Values {
+        std::array::from_fn(|key| self.replicas[self.owners[key]].committed[key])
+    }
+
+    fn record_instant(&mut self, now: Values) {
         if let Router::Running(Barrier { instants, .. }) = &mut self.router
             && instants.last() != Some(&now)
         {
             instants.push(now);
         }
-        Some(())
     }
 
     fn write(&mut self) -> Option<()> {
@@ -332,48 +365,46 @@ impl World {
     fn receive(&mut self, index: usize) -> Option<()> {
         let replica = &mut self.replicas[index];
         let shard = replica.shard;
-        let stage = match self.requests[shard].take()? {
-            Request::Hold => replica.hold(BARRIER_ID).map(Stage::AwaitingCommit),
-            Request::Release => {
-                let released = replica.gate.release(BARRIER_ID, &replica.claims, replica.now);
-                match (&replica.stage, released) {
-                    (Stage::Snapshotted(values), Ok(released)) => {
-                        Some(Stage::AwaitingLease(*values, released))
-                    }
-                    _ => None,
-                }
+        match self.requests[shard].take()? {
+            Request::Hold if let Some(pending) = replica.hold(BARRIER_ID) => {
+                (replica.stage, replica.snapshot) = (Stage::Holding, Snapshot::Pending(pending));
+                replica.take_due_snapshot();
+                self.respond(|barrier| {
+                    barrier.cut.on_held(shard);
+                    barrier.unreleased[shard] = true;
+                });
             }
-        };
-        match stage {
-            Some(stage) => replica.stage = stage,
-            None => self.respond(|barrier| barrier.cut.on_failed(shard)),
+            Request::Release
+                if let Ok(released) =
+                    replica.gate.release(BARRIER_ID, &replica.claims, replica.now) =>
+            {
+                replica.stage = Stage::AwaitingLease(released);
+            }
+            _ => self.respond(|barrier| barrier.cut.on_failed(shard)),
         }
-        Some(())
-    }
-
-    fn take_snapshot(&mut self, index: usize) -> Option<()> {
-        let replica = &mut self.replicas[index];
-        let Stage::AwaitingCommit(pending) = replica.stage else { return None };
-        pending.allows_snapshot(replica.committed_batch.into()).then_some(())?;
-        replica.stage = Stage::Snapshotted(replica.committed);
-        let shard = replica.shard;
-        self.respond(|barrier| {
-            barrier.cut.on_held(shard);
-            barrier.unreleased[shard] = true;
-        });
         Some(())
     }
 
     fn check_lease(&mut self, index: usize) -> Option<()> {
         let Replica { shard, ref mut stage, .. } = self.replicas[index];
-        let Stage::AwaitingLease(values, released) = std::mem::take(stage) else { return None };
-        let is_leader = index == shard;
-        self.respond(|barrier| match released.confirm(is_leader) {
-            Ok((claims, _)) => {
-                barrier.cut.on_confirmed(shard, ranges_of(claims));
-                barrier.parts[shard] = std::array::from_fn(|key| claims[key].map(|_| values[key]));
-            }
-            Err(_) => barrier.cut.on_failed(shard),
+        let Stage::AwaitingLease(released) = std::mem::take(stage) else { return None };
+        match released.confirm(index == shard) {
+            Ok((claims, _)) => *stage = Stage::AwaitingSnapshot(claims),
+            Err(_) => self.respond(|barrier| barrier.cut.on_failed(shard)),
+        }
+        Some(())
+    }
+
+    fn confirm(&mut self, index: usize) -> Option<()> {
+        let Replica { shard, ref mut stage, snapshot, .. } = self.replicas[index];
+        let (Stage::AwaitingSnapshot(claims), Snapshot::Taken(values)) =
+            (std::mem::take(stage), snapshot)
+        else {
+            return None;
+        };
+        self.respond(|barrier| {
+            barrier.cut.on_confirmed(shard, ranges_of(claims));
+            barrier.parts[shard] = std::array::from_fn(|key| claims[key].map(|_| values[key]));
         });
         Some(())
     }

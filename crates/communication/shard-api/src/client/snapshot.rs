@@ -11,7 +11,8 @@ use ring::RangeSet;
 use super::{ClientError, ShardClient, encode, protocol_error, refusal};
 use crate::types::{
     Accepted, BasePageQuery, Committed, Confirmation, HoldRequest, KEYS_HEADER, LogPageQuery,
-    MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotId, SnapshotPage,
+    MAX_PAGE_BYTES, MAX_RELEASE_WAIT, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotId,
+    SnapshotPage,
 };
 
 /// The minimum timeout for a page, which may have to wait while the shard serves its clients.
@@ -29,7 +30,7 @@ impl ShardClient {
         self.send(address, Method::POST, &path(id, "/prepare"), body).await.map(|Accepted {}| ())
     }
 
-    /// Makes the shard hold its commands and take a snapshot (`POST /snapshots/{id}/hold`).
+    /// Makes the shard hold its commands for a snapshot (`POST /snapshots/{id}/hold`).
     pub async fn hold_for_snapshot(
         &self,
         address: &str,
@@ -47,7 +48,10 @@ impl ShardClient {
         id: SnapshotId,
         committed: &Committed,
     ) -> Result<Confirmation, ClientError> {
-        self.send(address, Method::POST, &path(id, "/release"), encode(address, committed)?).await
+        let patient = Self { timeout: self.timeout + MAX_RELEASE_WAIT, ..self.clone() };
+        patient
+            .send(address, Method::POST, &path(id, "/release"), encode(address, committed)?)
+            .await
     }
 
     /// Restarts a snapshot's idle timeout, and returns the ranges that the shard has in it (`POST

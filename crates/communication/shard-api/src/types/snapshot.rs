@@ -26,6 +26,10 @@ pub const DEFAULT_PAUSE_MS: u64 = 250;
 /// The highest [`SnapshotRequest::max_pause_ms`].
 pub const MAX_PAUSE_MS: u64 = 2_000;
 
+/// How long a shard that has resumed its commands may wait for the commit of the earlier writes,
+/// before it confirms its snapshot or marker.
+pub const MAX_RELEASE_WAIT: Duration = Duration::from_secs(10);
+
 /// A snapshot ends after this many seconds without a page request or a keep-alive.
 pub const MAX_SNAPSHOT_IDLE_SECONDS: u64 = 60;
 
