@@ -105,6 +105,9 @@ pub fn run_process() -> ExitCode {
     if std::env::var_os(invariant::VARIABLE).is_some_and(|value| value == "1") {
         invariant::enable();
     }
+    shell::retrying::print_with(|text| {
+        Terminal::new().report(Level::WARN, &format!("warning: {text}"));
+    });
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let result = program.file_name().and_then(plugin::run_as).unwrap_or_else(parse_and_run);
     match result {

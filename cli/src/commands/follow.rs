@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rebalance::Status;
 use shell::clock::{Clock, SystemClock};
+use tokio::time::Instant;
 
 use crate::cluster_api::{self, StatusResponse};
 use crate::cluster_client::ClusterClient;
@@ -34,20 +35,21 @@ pub(crate) async fn follow(
     let clock = SystemClock::new();
     // `settled_since` is set while the cluster has its desired shards and no replica change is in
     // progress, but `is_done` still returns false.
-    let (mut settled_since, mut last_response) = (None, clock.monotonic());
+    let (mut settled_since, mut last_response) = (None, Instant::now());
     loop {
         let response = client.status("/status?count=false").await;
         let now = clock.monotonic();
         let StatusResponse { status, router, .. } = match response {
             Ok(response) => response,
             // Tolerate a restart of the router or the coordinator.
-            Err(_) if now.saturating_sub(last_response) < MAX_UNREACHABLE => {
+            Err(failure) if last_response.elapsed() < MAX_UNREACHABLE => {
+                shell::retrying::report(last_response, failure);
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        last_response = now;
+        last_response = Instant::now();
         view.show(&status);
         replication.observe(&status).iter().for_each(|line| view.eprintln(line));
         let (is_done, is_settled) = (is_done(&status), cluster_api::is_converged(&status));

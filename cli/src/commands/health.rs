@@ -50,12 +50,14 @@ pub(crate) fn run(args: &HealthArgs) -> Result<(), Failure> {
         // The route needs no login, and the request may be in plaintext, so send no password.
         let options = ClusterOptions { password_file: None, user: None, ..args.cluster.clone() };
         let client = ClusterClient::from_options(&options)?;
-        let deadline = Instant::now() + Duration::from_secs(args.wait.into());
+        let (started, wait) = (Instant::now(), Duration::from_secs(args.wait.into()));
         loop {
             let health = check(&client).await;
-            if health.as_ref().is_ok_and(passes) || Instant::now() >= deadline {
+            if health.as_ref().is_ok_and(passes) || started.elapsed() >= wait {
                 return health;
             }
+            let cause = health.map_or_else(|it| it.to_string(), |it| problems::text(&it.problems));
+            shell::retrying::report(started, cause.trim_end());
             sleep(RETRY_DELAY).await;
         }
     })?;

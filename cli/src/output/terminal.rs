@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, IsTerminal, Write};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
@@ -23,6 +24,9 @@ const TEMPLATE: &str = "{prefix:16} [{bar:8}] {wide_msg}";
 /// Minimum time between two progress lines.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The bars on standard error, above which any [`Terminal`] writes its lines.
+static BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
 /// Standard error, shared by progress bars, messages and logs so that they do not interleave.
 #[derive(Clone, Debug)]
 pub(crate) struct Terminal {
@@ -33,12 +37,8 @@ pub(crate) struct Terminal {
 impl Terminal {
     pub(crate) fn new() -> Self {
         let is_interactive = io::stderr().is_terminal() && !json_log::is_enabled();
-        let target = if is_interactive {
-            ProgressDrawTarget::stderr()
-        } else {
-            ProgressDrawTarget::hidden()
-        };
-        Self { bars: MultiProgress::with_draw_target(target), is_interactive }
+        let hidden = || MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
+        Self { bars: if is_interactive { BARS.clone() } else { hidden() }, is_interactive }
     }
 
     pub(crate) const fn is_interactive(&self) -> bool {

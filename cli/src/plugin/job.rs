@@ -12,7 +12,7 @@ use shell::exit;
 use shell::rng::{OsRng, Rng as _};
 use tempfile::NamedTempFile;
 use tokio::process::Child;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
@@ -182,7 +182,7 @@ fn has_sidecar(pod: &Value) -> bool {
 /// Fetches the Job, and then its pods, oldest first.
 async fn observe(kubectl: &Kubectl, job: &str) -> Result<(Value, Vec<Value>), Failure> {
     let selector = format!("--selector=batch.kubernetes.io/job-name={job}");
-    let mut failures = 0;
+    let (started, mut failures) = (Instant::now(), 0);
     loop {
         let attempt = async {
             let job = kubectl.get(&["job", job]).await?;
@@ -191,7 +191,10 @@ async fn observe(kubectl: &Kubectl, job: &str) -> Result<(Value, Vec<Value>), Fa
             Ok((job, pods))
         };
         match attempt.await {
-            Err(_) if failures < MAX_FAILED_POLLS => failures += 1,
+            Err(failure) if failures < MAX_FAILED_POLLS => {
+                failures += 1;
+                shell::retrying::report(started, failure);
+            }
             result => return result,
         }
         sleep(POLL_INTERVAL).await;

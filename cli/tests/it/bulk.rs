@@ -1,5 +1,7 @@
 //! The `bulk` client against a real cluster.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 use std::time::Duration;
 
 use axum::http::Method;
@@ -186,4 +188,27 @@ async fn a_write_whose_response_is_lost_is_repeated() {
 async fn a_wrong_url_is_not_retried() {
     let error = client_without_password(free_port()).is_empty().await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_command_that_keeps_retrying_says_why() {
+    let cluster = Cluster::start("--shards 1");
+    let client = client(&cluster);
+    let others = [client.snapshot(MAX_PAUSE).await, client.snapshot(MAX_PAUSE).await];
+    let [first, second] = others.map(|snapshot| snapshot.expect("a snapshot"));
+    let mut backup = cluster.command("backup backups --max-pause-ms 2000");
+    let mut backup = backup.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("starts");
+    let mut lines = BufReader::new(backup.stderr.take().expect("a pipe")).lines();
+    // This thread must keep the snapshots alive meanwhile.
+    let reading = tokio::task::spawn_blocking(move || {
+        lines.find_map(|line| line.ok().filter(|it| it.starts_with("warning: ")))
+    });
+    let warning = reading.await.expect("no panic");
+    first.close().await;
+    let status = backup.wait().expect("exits");
+    let warning = warning.expect("a warning");
+    assert!(warning.contains("still retrying after") && warning.contains("2 other backups"));
+    assert!(status.success());
+    second.close().await;
+    cluster.stop();
 }

@@ -19,6 +19,7 @@ pub mod open_files;
 pub mod panic;
 pub mod private_dir;
 pub mod program;
+pub mod retrying;
 pub mod rng;
 pub mod signal;
 #[cfg(feature = "simulation")]

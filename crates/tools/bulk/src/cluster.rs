@@ -90,6 +90,7 @@ impl Retry<'_> {
         if waited >= RETRY_TIMEOUT {
             return Err(Error::Unavailable { url: self.cluster.url().to_owned(), cause, waited });
         }
+        shell::retrying::report(self.started, cause);
         // The next attempt may reach another router.
         *self.cluster.clock() = None;
         // A fixed delay could meet the barrier of an archiver every time.

@@ -38,8 +38,6 @@ pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_WAITING_CUTS: usize = 4_096;
 const MAX_CONCURRENT_BASES: usize = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Failures are reported once they have lasted for this long, which a failover does not.
-const QUIET_FAILURE: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the last point may take. Kubernetes kills a pod 30 seconds after SIGTERM.
 const MAX_STOP_TIME: Duration = Duration::from_secs(20);
@@ -202,7 +200,7 @@ impl<'a> Archiver<'a> {
             return Err(error);
         }
         let now = Instant::now();
-        if *failures.report_at.get_or_insert(now + QUIET_FAILURE) <= now {
+        if *failures.report_at.get_or_insert(now + shell::retrying::QUIET_TIME) <= now {
             failures.report_at = Some(now + WARNING_INTERVAL);
             self.warn(format!("archiving is delayed: {error}"));
         }

@@ -180,7 +180,7 @@ impl Bucket {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let deadline = Instant::now() + MAX_OUTAGE;
+        let started = Instant::now();
         loop {
             let failure = match request().await {
                 Ok(response) => {
@@ -192,9 +192,10 @@ impl Bucket {
             self.hedger.observe(&failure);
             let is_outage = matches!(failure.problem, StorageProblem::Unavailable(_))
                 && self.has_responded.load(Ordering::Relaxed);
-            if !(failure.is_busy || is_outage) || Instant::now() >= deadline {
+            if !(failure.is_busy || is_outage) || started.elapsed() >= MAX_OUTAGE {
                 return Err(failure.problem);
             }
+            shell::retrying::report(started, failure.problem);
             sleep(RETRY_INTERVAL).await;
         }
     }

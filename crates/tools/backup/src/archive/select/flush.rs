@@ -116,9 +116,10 @@ impl<'a> Search<'a, '_> {
 async fn cut(cluster: &Cluster, deadline: Instant) -> Result<ClusterSnapshot, Error> {
     loop {
         match cluster.cut(&CutRequest::default()).await {
-            Err(bulk::Error::Transient(_) | bulk::Error::Unavailable { .. })
+            Err(error @ (bulk::Error::Transient(_) | bulk::Error::Unavailable { .. }))
                 if Instant::now() < deadline =>
             {
+                shell::retrying::report(deadline - MAX_POINT_WAIT, error);
                 sleep(POLL_INTERVAL).await;
             }
             result => return Ok(result?.0.instant),
