@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use resp::Value;
-use resp::redis::{ErrorKind, OUTCOME_UNKNOWN};
+use resp::redis::{ErrorKind, OUTCOME_UNKNOWN, Refusal};
 
 use crate::routing::table::ShardInfo;
 
@@ -11,6 +11,11 @@ pub(crate) fn error_reply(text: &str) -> Bytes {
     let mut reply = BytesMut::new();
     resp::encode::error(&mut reply, text);
     reply.freeze()
+}
+
+/// Encodes the reply to a request that Redis would have run. It stops the client's pipeline.
+pub(crate) fn refusal_reply(reason: &str) -> Bytes {
+    error_reply(&Refusal(reason).to_string())
 }
 
 /// The error for a command that was not sent because its shard is unreachable.
@@ -70,14 +75,11 @@ pub(crate) fn with_advice_to_split(error: &[u8]) -> Bytes {
 
 /// The error for a reply that can never fit into the budget.
 pub(crate) fn reply_too_large(limit: usize, writes: bool) -> Bytes {
-    let code = if writes {
-        format!("{OUTCOME_UNKNOWN}: the command ran, but its")
-    } else {
-        "ERR".to_owned()
-    };
-    error_reply(&format!(
-        "{code} reply is over the limit of {limit} bytes; read less, or {MORE_MEMORY}"
-    ))
+    let reason = format!("reply is over the limit of {limit} bytes; read less, or {MORE_MEMORY}");
+    if writes {
+        return error_reply(&format!("{OUTCOME_UNKNOWN}: the command ran, but its {reason}"));
+    }
+    refusal_reply(&format!("ERR {reason}"))
 }
 
 /// The error for a reply that has waited too long for memory.

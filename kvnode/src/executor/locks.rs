@@ -21,8 +21,10 @@ const MAX_INTENT_BYTES: usize = 32 << 20;
 /// Locks and intents may each use the shared memory budget divided by this.
 const BUDGET_DIVISOR: usize = 8;
 
-pub(super) const DAMAGED: &str = "ERR the record of an unfinished transaction cannot be read, so \
-    its keys are unavailable; see the shard's log";
+pub(super) const DAMAGED: &str = resp::refusal!(
+    "ERR the record of an unfinished transaction cannot be read, so \
+    its keys are unavailable; see the shard's log"
+);
 
 /// Whom to wake when a key is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

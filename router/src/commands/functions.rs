@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::{arity_error, unknown_subcommand_error};
-use resp::redis::{Catalog, Function, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
+use resp::redis::{
+    Catalog, Function, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Refusal, Reply,
+};
 
 const _: () = assert!(rdb::functions::MAX_LIBRARY_BYTES == MAX_LIBRARY_BYTES);
 
@@ -232,9 +234,10 @@ impl Change {
         rdb::functions::decode(payload, MAX_CATALOG_BYTES).map_err(|error| match error.kind {
             rdb::ErrorKind::Checksum => "ERR DUMP payload version or checksum are wrong".to_owned(),
             rdb::ErrorKind::UnknownType(_) => "ERR given type is not a function".to_owned(),
-            rdb::ErrorKind::Unsupported(_) => format!(
+            rdb::ErrorKind::Unsupported(_) => Refusal(format!(
                 "ERR all libraries together are limited to {MAX_CATALOG_BYTES} bytes; load fewer"
-            ),
+            ))
+            .to_string(),
             _ => "ERR failed loading the given functions payload".to_owned(),
         })
     }

@@ -12,8 +12,10 @@ use resp::{Command, Protocol, Rope};
 /// Once the answered commands of a transaction and their replies have this size, a further one
 /// aborts it.
 pub(super) const MAX_ANSWERED_BYTES: usize = 1 << 20;
-const TOO_MANY: &str = "EXECABORT Transaction discarded because of: it has too many commands \
-    without keys; send them outside MULTI";
+const TOO_MANY: &str = resp::refusal!(
+    "EXECABORT Transaction discarded because of: it has too many commands \
+    without keys; send them outside MULTI"
+);
 
 /// The answers for one transaction, by the index of their command.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ mod window;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use resp::redis::{ScanOptions, cursor_at, parse_cursor};
+use resp::redis::{Refusal, ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
 use ring::{KeyHash, Point, RangeSet, RingRange};
 use router_protocol::MAX_FLUSH_RANGES;
@@ -349,7 +349,8 @@ impl Walk {
             }
             WalkKind::Keys { max_bytes, .. } if self.keys_bytes > *max_bytes => {
                 let limit = format!("over the limit of {max_bytes} bytes");
-                self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
+                let refusal = Refusal(format!("ERR the matching keys are {limit}; use SCAN"));
+                self.fail(refusal.to_string().into());
             }
             WalkKind::Keys { .. } => {}
         }

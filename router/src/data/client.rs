@@ -15,7 +15,9 @@ use std::task::{Context, Waker};
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::Rope;
-use resp::redis::{ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session};
+use resp::redis::{
+    ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, is_refusal_frame,
+};
 use router_protocol::MARKER_DATABASE;
 use tokio::time::Instant;
 
@@ -40,12 +42,14 @@ mod ordering;
 mod outcome;
 mod patience;
 mod pipeline;
+mod refusals;
 pub(crate) mod relocation;
 mod reply_mode;
 mod retry;
 mod round;
 mod routing;
 mod slow_command;
+mod stop;
 mod submitted;
 mod task;
 mod waiter;
@@ -55,6 +59,7 @@ use audit_trail::AuditTrail;
 use buffers::Buffers;
 pub(crate) use connection::{Connection, Sink};
 pub(crate) use entry::{Order, PipelineEntry, Scope, Timing, Work, full_frame};
+pub(crate) use halt::Halt;
 pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
@@ -65,6 +70,7 @@ use relocation::Departure;
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
 pub(crate) use routing::Routing;
+pub(crate) use stop::Stopped;
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 pub(crate) use task::{Action, DeferredReply};
 pub(crate) use waiter::Waiter;
@@ -319,7 +325,7 @@ impl Client {
         let mut state = self.state.borrow_mut();
         let waker = self.waker.borrow();
         if state.in_flight.count() > 0 && !state.connection.awaits_exec
-            || state.connection.halt.is_some()
+            || state.connection.is_halted_or_stopped()
         {
             return waker.wake_by_ref();
         }
@@ -371,7 +377,7 @@ impl ClientState {
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
         entry.apply_selection(&reply, &mut self.session);
-        let PipelineEntry { timing, drops_reply, if_lost, .. } = *entry;
+        let PipelineEntry { timing, drops_reply, .. } = *entry;
         let Timing { command, read_at_micros, .. } = timing;
         let counters = &self.thread.counters;
         if let Some(command) = command {
@@ -383,8 +389,7 @@ impl ClientState {
                 counters.errors.observe(reply.start());
                 command.into_iter().for_each(|command| counters.calls.record_failure(command));
             }
-            let halt = if_lost.and_then(|halt| halt.after(reply.start()));
-            self.connection.halt = self.connection.halt.max(halt);
+            self.on_error(position, reply.start());
         }
         self.audit.finish(self.pipeline.sequence_of(position), reply.start());
         if !self.answers.is_empty() {
@@ -409,26 +414,39 @@ impl ClientState {
         self.complete(position, out.freeze().into());
     }
 
-    /// Queues an immediate reply behind the replies to all earlier commands.
+    /// Queues an immediate reply behind the replies to all earlier commands. A refusal counts as
+    /// that of a write.
+    #[inline]
     pub(crate) fn push_reply(&mut self, writer: impl FnOnce(&mut BytesMut)) {
+        if self.queue_reply(writer) {
+            self.stop_next(Stopped::All);
+        }
+    }
+
+    /// Like [`Self::push_reply`]. Returns whether the reply is a refusal, and stops nothing.
+    #[must_use]
+    pub(crate) fn queue_reply(&mut self, writer: impl FnOnce(&mut BytesMut)) -> bool {
         let (errors, audit) = (&self.thread.counters.errors, &mut self.audit);
         let sequence = self.pipeline.sequence_of(self.pipeline.len());
+        let mut is_refusal = false;
         let writer = |out: &mut BytesMut| {
             let start = out.len();
             writer(out);
             let reply = out.get(start..).unwrap_or_default();
             errors.observe(reply);
             audit.finish(sequence, reply);
+            is_refusal = is_refusal_frame(reply);
         };
         if self.reply_mode.drops_next() {
-            return writer(&mut BytesMut::new());
+            writer(&mut BytesMut::new());
+        } else if self.pipeline.is_empty() {
+            self.connection.output.write(writer);
+        } else {
+            let mut reply = BytesMut::new();
+            writer(&mut reply);
+            self.pipeline.push_reply(self.session.protocol(), reply.freeze().into());
         }
-        if self.pipeline.is_empty() {
-            return self.connection.output.write(writer);
-        }
-        let mut reply = BytesMut::new();
-        writer(&mut reply);
-        self.pipeline.push_reply(self.session.protocol(), reply.freeze().into());
+        is_refusal
     }
 
     /// Queues an invalidation behind the pending replies.

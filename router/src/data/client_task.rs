@@ -280,7 +280,7 @@ fn poll(
                 continue;
             }
             if is_halt_ending {
-                state.connection.end_halt();
+                state.end_halt();
                 continue;
             }
             if state.thread.is_draining.get() && state.is_idle() {

@@ -24,8 +24,8 @@ use crate::commands::request::ClientRequest;
 use crate::commands::route::{Route, route};
 use crate::commands::tracking::invalidation;
 use crate::data::client::{
-    Action, Client, ClientState, CommandAdmission, Order, PipelineEntry, Scope, Timing, Work,
-    needs_admission,
+    Action, Client, ClientState, CommandAdmission, Order, PipelineEntry, Scope, Stopped, Timing,
+    Work, needs_admission,
 };
 use crate::data::thread::Thread;
 use crate::data::worker::Worker;
@@ -339,11 +339,18 @@ impl ClientState {
     /// Answers a command that may not run with an error.
     #[cold]
     fn reject(&mut self, command: &Command, error: &str) {
-        if let Some(spec) = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal) {
+        let spec = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal);
+        if let Some(spec) = spec {
             self.thread.counters.calls.record_rejection(spec.id);
             self.audit_rejection(spec, command);
         }
-        self.push_reply(|out| encode::error(out, error));
+        if self.queue_reply(|out| encode::error(out, error)) {
+            // In a transaction, it also fails the writes.
+            let is_read =
+                spec.is_some_and(|it| it.kind == Kind::Read) && !self.session.is_in_multi();
+            let commands = std::slice::from_ref(command);
+            self.stop_next(if is_read { Stopped::behind_read(commands) } else { Stopped::All });
+        }
     }
 
     /// A resolver for the request that is, or will be, at this position in the pipeline.
@@ -430,6 +437,7 @@ impl ClientState {
     fn apply_modes(&mut self) {
         let is_internal = self.is_internal();
         let is_pipelined = self.pipeline.len() > 1 || self.connection.has_more_commands();
+        let unfinished = self.pipeline.sequences();
         let Some(entry) = self.pipeline.entry(self.pipeline.len() - 1) else { return };
         // Confirmations are messages, not replies.
         entry.drops_reply = self.reply_mode.drops_next()
@@ -445,12 +453,12 @@ impl ClientState {
             PipelineOrder::Strict if !planted::is(Bug::StrictPipelineFansOut) => Order::Strict,
             PipelineOrder::Strict | PipelineOrder::PerKey => Order::PerKey,
         };
-        if entry.order == Order::Strict {
+        if entry.order != Order::Bulk {
             entry.if_lost = entry.halt_if_lost();
-            // During a halt, the client has not been sent the reply to the lost command.
-            let is_unanswered = entry.drops_reply || self.connection.halt.is_some();
+            let is_unanswered = entry.drops_reply || self.connection.is_halted_or_stopped();
             self.connection.has_pipelined |= is_pipelined || is_unanswered;
         }
+        self.connection.heed_refusals(entry, unfinished);
         if is_pipelined && entry.is_ordered() {
             self.retry.start_collecting();
         }

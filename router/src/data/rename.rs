@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use renaming::{Attempt, Rename, RenameOutcome, Request, StepError, StepReply};
-use resp::redis::{ErrorKind, NO_SUCH_KEY, OUTCOME_UNKNOWN};
+use resp::redis::{ErrorKind, NO_SUCH_KEY, OUTCOME_UNKNOWN, Refusal};
 use resp::{Command, Protocol, Value};
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
@@ -89,7 +89,8 @@ async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Wor
 async fn reserve(account: &mut Account, n_bytes: usize, limit: usize) -> Result<usize, String> {
     let remedy = format!("nothing was renamed; {MORE_MEMORY}");
     if n_bytes > limit {
-        return Err(format!("ERR the value is over the limit of {limit} bytes; {remedy}"));
+        let reason = format!("ERR the value is over the limit of {limit} bytes; {remedy}");
+        return Err(Refusal(reason).to_string());
     }
     let n_bytes = limit.min(n_bytes + n_bytes.min(MAX_MARGIN_BYTES));
     let reserved = account.grow_request(0, 2 * n_bytes).await;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
+use resp::redis::is_refusal_frame;
 use ring::{Feature, KeyHash, Point};
 use router_protocol::RequestContext;
 use router_protocol::settings::Closed;
@@ -275,7 +276,10 @@ impl Transactions {
                 Origin::Client(to) => Some(Rc::clone(&to.client)),
                 Origin::Worker(_) => None,
             };
-            let replans = match completion {
+            let replans = match &completion {
+                Completion::Ran(reply) | Completion::Failed(reply) if is_refusal_frame(reply) => {
+                    true
+                }
                 Completion::Ran(_) => false,
                 // Only the origin of a forwarded request knows whether later ones may still run.
                 Completion::Failed(_) => client.is_none(),

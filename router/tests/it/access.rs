@@ -42,9 +42,9 @@ fn clients_must_authenticate_first() {
     assert_eq!(hello.call("GET none"), "null");
     let long = format!("SET b {}", "x".repeat(17 << 10));
     let mut pipelined = world.client();
-    pipelined.send_all([&*long, "GET a", "AUTH secret", &long, "EXISTS b"]);
-    let refused = pipelined.reply();
+    let refused = pipelined.call(&long);
     assert!(refused.contains("over the limit"), "{refused}");
+    pipelined.send_all(["GET a", "AUTH secret", &long, "EXISTS b"]);
     pipelined.expect([NOAUTH, "OK", "OK", "1"]);
     assert_eq!(world.client().call("QUIT"), "OK");
 }

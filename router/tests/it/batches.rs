@@ -308,7 +308,7 @@ fn transactions_that_exceed_the_memory_budget_together_take_turns() {
     assert_eq!(
         reply,
         "-ERR transaction is over the limit of 512 keys; split it, or give the router more memory \
-         (--max-clients-bytes)"
+         (--max-clients-bytes) (refused by ringkv)"
     );
 }
 

@@ -64,17 +64,20 @@ fn a_transaction_leaves_its_last_database_selected() {
 
 #[test]
 fn a_transaction_that_does_not_run_selects_nothing() {
-    let (_world, mut client) = start();
+    let (world, mut client) = start();
     client.send_all(["MULTI", "SELECT 1", "DISCARD", "MULTI", "SELECT 1", "GET", "EXEC", "GET db"]);
     client.expect(["OK", "QUEUED", "OK", "OK", "QUEUED"]);
     client.reply();
     assert!(client.reply().starts_with("-EXECABORT"));
     client.expect(["0"]);
     for first in ["PING", "SET db x"] {
-        let queued = [first, "SELECT 1", "EVAL redis.call('FLUSHDB') 0"];
-        let [reply, database] = exec_then(&mut client, &queued, "GET db");
+        // The refusal would close a connection that has pipelined.
+        let mut client = world.client();
+        client.send_all(["MULTI", first, "SELECT 1", "EVAL redis.call('FLUSHDB') 0", "EXEC"]);
+        client.expect(["OK", "QUEUED", "QUEUED", "QUEUED"]);
+        let reply = client.reply();
         assert!(reply.starts_with("-EXECABORT"), "{reply}");
-        assert_eq!(database, "0");
+        assert_eq!(client.call("GET db"), "0");
     }
 }
 

@@ -237,7 +237,7 @@ fn a_transaction_answers_a_limited_number_of_infos() {
     client.send_all(["MULTI"].into_iter().chain(vec!["INFO all"; 1_000]).chain(["INCR k", "EXEC"]));
     client.expect(["OK"].into_iter().chain(vec!["QUEUED"; 1_001]));
     let reply = client.reply();
-    assert!(reply.starts_with("-EXECABORT") && reply.ends_with("outside MULTI"), "{reply:.200}");
+    assert!(reply.starts_with("-EXECABORT") && reply.contains("outside MULTI"), "{reply:.200}");
     client.send_all(["MULTI"].into_iter().chain(vec!["INFO all"; 16]).chain(["INCR k", "EXEC"]));
     client.expect(["OK"].into_iter().chain(vec!["QUEUED"; 17]));
     let replies = client.reply();

@@ -82,7 +82,7 @@ fn http_on_the_resp_port_is_closed_without_executing_the_body() {
 }
 
 #[test]
-fn oversized_commands_are_rejected_and_the_connection_stays_open() {
+fn an_oversized_command_is_skipped_and_the_next_one_is_read() {
     let world = World::start_with(1, |config| config.value_bytes_max = 1_000);
     let mut client = world.client();
     let (fits, long) = ("x".repeat(1_000), "x".repeat(1_001));
@@ -90,10 +90,10 @@ fn oversized_commands_are_rejected_and_the_connection_stays_open() {
     client.expect([
         "OK",
         "-ERR value of 1001 bytes is over the limit of 1000 bytes; split it or raise \
-         --max-value-bytes",
+         --max-value-bytes (refused by ringkv)",
         "-ERR wrong number of arguments for 'strlen' command",
     ]);
-    assert_eq!(client.call("GET a"), fits);
+    assert_eq!(world.client().call("GET a"), fits);
 }
 
 #[test]

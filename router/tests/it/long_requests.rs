@@ -129,7 +129,11 @@ fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
             app.reply();
             // The commands that the router has not accepted yet get no reply.
             while let Ok(reply) = app.try_value() {
-                assert!(testkit::show(&reply).contains("user removed"), "{reply:?}");
+                let reply = testkit::show(&reply);
+                assert!(
+                    reply.contains("user removed") || reply.starts_with("-TRYAGAIN"),
+                    "{reply}"
+                );
             }
         } else {
             kill_app(&mut ops);

@@ -39,6 +39,7 @@ mod pressure;
 mod publishing;
 mod quotas;
 mod receipts;
+mod refusals;
 mod restoring;
 mod scripts;
 mod size_limits;

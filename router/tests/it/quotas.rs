@@ -43,10 +43,10 @@ fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
     assert_eq!(other.call(&format!("EVAL {switching} 1 a")), "nil", "a script may finish its work");
     let switching = "redis.call('SELECT',0)redis.call('SET',KEYS[1],0)";
     assert!(other.call(&format!("EVAL {switching} 1 {first}")).starts_with(FULL));
-    other.send_all(["MULTI", "SET b 0", "SELECT 0", "SET b 0", "EXEC", "GET b"]);
+    other.send_all(["MULTI", "SET b 0", "SELECT 0", "SET b 0", "EXEC"]);
     other.expect(["OK", "QUEUED", "QUEUED", "QUEUED"]);
     assert!(other.reply().contains("database full"));
-    other.expect(["2"]);
+    assert_eq!(other.call("GET b"), "2");
 
     assert_eq!(client.call("FLUSHDB"), "OK");
     for write in &writes {

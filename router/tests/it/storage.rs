@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 
 use axum::routing::get;
 use handoff::{ClusterId, HandoffId, HandoffTerms};
-use kvnode::{Access, Addresses, Durability, Policies, RingSource, RunError, StoreConfig};
+use kvnode::{Access, Addresses, Durability, RingSource, RunError, StoreConfig};
 use net::Tls;
 use ring::{ClusterVersion, Mode, Placement, RingDocument, RingRange};
 use shard_api::{Change, Peers, Request, RingMembership, ShardClient, ShardState};
@@ -49,7 +49,7 @@ impl Storage {
         ranges: &[RingRange],
         access: &Access,
         durability: Durability,
-        eviction: Policies,
+        configure: &dyn Fn(&mut kvnode::Config),
         version: ClusterVersion,
     ) -> Self {
         let committed = watch::Sender::new(None);
@@ -65,10 +65,10 @@ impl Storage {
             let mut config = kvnode::Config::new(name, CLUSTER, data, addresses.clone());
             config.access = access.clone();
             config.store = StoreConfig { disk_reserve_bytes: 0, ..StoreConfig::small(durability) };
-            config.eviction = eviction;
             // A slow machine must not make a handoff fail.
             config.handoff.pause_limit = TIMEOUT;
             config.handoff.silence_limit = TIMEOUT;
+            configure(&mut config);
             let pool = pool.clone();
             let stopped = stop.clone();
             let thread = thread::spawn(move || kvnode::run_on_pool(&config, &pool, &stopped));

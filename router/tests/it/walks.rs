@@ -103,7 +103,9 @@ fn limits_and_failures_end_a_walk_with_a_clear_error() {
     let mut client = world.client();
     fill(&mut client);
     let reply = client.call("KEYS *");
-    assert_eq!(reply, "-ERR the matching keys are over the limit of 500 bytes; use SCAN");
+    let refusal =
+        resp::refusal!("-ERR the matching keys are over the limit of 500 bytes; use SCAN");
+    assert_eq!(reply, refusal);
 
     let world = World::start_in(ClusterVersion::V0_5, 2, |_| {});
     let mut client = world.client();

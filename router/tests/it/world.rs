@@ -114,13 +114,37 @@ impl World {
         eviction: Policies,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
+        Self::start_any(version, shard_count, &|shard| shard.eviction = eviction, configure)
+    }
+
+    /// Like [`Self::start_with`], and also configures each shard.
+    pub(crate) fn start_configured(
+        shard_count: usize,
+        configure_shard: &dyn Fn(&mut kvnode::Config),
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
+        Self::start_any(ClusterVersion::NEWEST, shard_count, configure_shard, configure)
+    }
+
+    fn start_any(
+        version: ClusterVersion,
+        shard_count: usize,
+        configure_shard: &dyn Fn(&mut kvnode::Config),
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
         let mut connections = 0;
         let tls = Tls::default();
-        let world =
-            Self::launch_in(version, shard_count, &tls, Durability::EverySec, eviction, |config| {
+        let world = Self::launch_in(
+            version,
+            shard_count,
+            &tls,
+            Durability::EverySec,
+            configure_shard,
+            |config| {
                 configure(config);
                 connections = config.threads + 1;
-            });
+            },
+        );
         until("every thread is connected", || {
             world.shards.iter().all(|shard| shard.state().handshakes >= connections)
         });
@@ -142,7 +166,7 @@ impl World {
             shard_count,
             shard_tls,
             durability,
-            Policies::default(),
+            &|_| {},
             configure,
         )
     }
@@ -152,7 +176,7 @@ impl World {
         shard_count: usize,
         shard_tls: &Tls,
         durability: Durability,
-        eviction: Policies,
+        configure_shard: &dyn Fn(&mut kvnode::Config),
         configure: impl FnOnce(&mut Config),
     ) -> Self {
         let background = background();
@@ -164,7 +188,7 @@ impl World {
             &parts(shard_count),
             &access,
             durability,
-            eviction,
+            configure_shard,
             version,
         );
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
@@ -187,7 +211,7 @@ impl World {
             &parts(at.len()),
             &Access::default(),
             Durability::EverySec,
-            Policies::default(),
+            &|_| {},
             ClusterVersion::NEWEST,
         );
         let shards: Vec<_> =

@@ -54,7 +54,8 @@ impl Outage {
             Victim::Everything => {
                 refused || matches!(kind, ErrorKind::Connection | ErrorKind::Loading)
             }
-            Victim::Disk => kind == ErrorKind::DiskFull,
+            // A refused write stops the rest of its pipeline.
+            Victim::Disk => matches!(kind, ErrorKind::DiskFull | ErrorKind::TryAgain),
         }
     }
 }
@@ -70,8 +71,8 @@ fn owned(shard: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
 }
 
 /// Returns the errors that no outage explains. A shard's outage only explains errors on keys that
-/// it owned in one of `rings`. A lost command in turn explains a broken connection right after it,
-/// because a router closes a pipelining connection to keep the strict order.
+/// it owned in one of `rings`. A lost or refused command in turn explains a broken connection
+/// right after it, because a router then closes a connection that pipelines.
 #[must_use]
 pub fn unexplained<'a>(
     errors: &'a [ClientError],
@@ -81,7 +82,7 @@ pub fn unexplained<'a>(
     let is_explained =
         |error: &ClientError| outages.iter().any(|outage| outage.explains(error, rings));
     let (explained, mut rest): (Vec<_>, Vec<_>) = errors.iter().partition(|it| is_explained(it));
-    for lost in explained.into_iter().filter(|error| is_lost(error)) {
+    for lost in explained.into_iter().filter(|it| is_lost(it) || it.kind == ErrorKind::DiskFull) {
         let closing = lost.replied_ms..=lost.replied_ms + MAX_CLOSING_MS;
         rest.retain(|it| it.kind != ErrorKind::Connection || !closing.contains(&it.replied_ms));
     }

@@ -3,18 +3,21 @@
 //! pipelined commands cannot overtake the rejected one.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use receipts::SessionId;
 use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
-use ring::{RangeSet, RingRange};
+use ring::{Point, RangeSet, RingRange};
 use router_protocol::{Header, Hello, RequestContext};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
 /// in which a command waits for a lock takes one.
 const MAX_BLOCKED_RANGES: usize = 1_024;
+/// Maximum number of stopped pipelines per connection. Above it, the whole ring is blocked.
+const MAX_STOPPED_PIPELINES: usize = 1_024;
 
 /// The state of one connection to this shard.
 #[derive(Clone, Debug)]
@@ -44,6 +47,9 @@ pub struct ShardSession {
     has_documents: bool,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
     blocked_ranges: RangeSet,
+    /// The clients of this router that may not have seen the failure of a request, each with the
+    /// first point of that request's slot.
+    stopped_pipelines: BTreeSet<(u64, Point)>,
     /// An upper bound on the arrival time of the buffered commands, set only while the leader has
     /// no lease. They may run once a quorum has confirmed the leader after this time.
     pub arrived_by: Cell<Option<Duration>>,
@@ -65,6 +71,7 @@ impl ShardSession {
             header: None,
             has_documents: true,
             blocked_ranges: RangeSet::default(),
+            stopped_pipelines: BTreeSet::new(),
             arrived_by: Cell::new(None),
         }
     }
@@ -141,6 +148,40 @@ impl ShardSession {
         self.blocked_ranges = self.blocked_ranges.union(&range.into());
         if self.blocked_ranges.len() > MAX_BLOCKED_RANGES {
             self.blocked_ranges = RangeSet::full();
+        }
+    }
+
+    /// Keeps the commands that a client has pipelined behind the running request from running.
+    #[cold]
+    pub fn stop_pipeline(&mut self) {
+        let Some(header) = self.header.filter(|it| self.is_router && !it.is_alone) else { return };
+        self.stopped_pipelines.insert((header.context.client, header.point.slot().start()));
+        if self.stopped_pipelines.len() > MAX_STOPPED_PIPELINES {
+            self.stopped_pipelines.clear();
+            self.block(RingRange::FULL);
+        }
+    }
+
+    /// Blocks the slot of the running request if that is in a [stopped](Self::stop_pipeline)
+    /// pipeline. A slot is blocked no earlier, because that delays all of the router's clients.
+    #[inline]
+    pub fn check_pipeline(&mut self) {
+        if !self.stopped_pipelines.is_empty() {
+            self.block_if_stopped();
+        }
+    }
+
+    #[cold]
+    fn block_if_stopped(&mut self) {
+        let Some(Header { context, point, is_independent, is_alone, .. }) = self.header else {
+            return;
+        };
+        if is_independent || is_alone {
+            // The client has had all its replies.
+            let own = (context.client, Point::MIN)..=(context.client, Point(u128::MAX));
+            self.stopped_pipelines.extract_if(own, |_| true).for_each(drop);
+        } else if self.stopped_pipelines.remove(&(context.client, point.slot().start())) {
+            self.block(point.slot());
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use resp::redis::Reply;
+use resp::redis::{Refusal, Reply, is_bare_refusal};
 use store::StoreError;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -58,23 +58,32 @@ impl CommandError {
         !matches!(self, Self::Redis(_) | Self::WrongType)
     }
 
+    /// Adds to a refusal that its script has used keys that the request does not declare.
+    #[must_use]
+    pub fn with_undeclared_keys(mut self) -> Self {
+        if let Self::Limit(text) | Self::Refused(text) | Self::TooLarge(text) = &mut self {
+            *text = Refusal(&*text).with_undeclared_keys().0.into();
+        }
+        self
+    }
+
     /// Converts the error into an error reply.
     pub fn into_reply(self) -> Reply {
         Reply::Error(self.into_text())
     }
 
-    /// Converts the error into the text of an error reply.
+    /// Converts the error into the text of an error reply. One that Redis would not return becomes
+    /// a [`Refusal`], which stops its client's pipeline.
     pub fn into_text(self) -> Cow<'static, str> {
         match self {
-            Self::Redis(text) | Self::Limit(text) | Self::Refused(text) | Self::TooLarge(text) => {
-                text
-            }
+            Self::Redis(text) => text,
+            Self::Limit(text) | Self::Refused(text) | Self::TooLarge(text) => Refusal(text).into(),
             Self::Interrupted => INTERRUPTED.into(),
             Self::WrongType => WRONG_TYPE.into(),
             Self::Store(error) => {
                 let error = error.or_fatal();
                 tracing::debug!(%error, "a command read damaged data");
-                format!("ERR {error}; see the server log").into()
+                Refusal(format!("ERR {error}; see the server log")).into()
             }
         }
     }
@@ -82,19 +91,19 @@ impl CommandError {
 
 impl From<&'static str> for CommandError {
     fn from(text: &'static str) -> Self {
-        Self::Redis(text.into())
+        Cow::from(text).into()
     }
 }
 
 impl From<String> for CommandError {
     fn from(text: String) -> Self {
-        Self::Redis(text.into())
+        Cow::from(text).into()
     }
 }
 
 impl From<Cow<'static, str>> for CommandError {
     fn from(text: Cow<'static, str>) -> Self {
-        Self::Redis(text)
+        if is_bare_refusal(&text) { Self::Limit(text) } else { Self::Redis(text) }
     }
 }
 

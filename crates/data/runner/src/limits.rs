@@ -7,9 +7,11 @@ use ring::DatabaseSet;
 use router_protocol::settings::Closed;
 
 /// The error for a write that its shard has no room for.
-pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
+pub const DISK_FULL: &str = resp::refusal!(
+    "ERR disk full: only the volume's reserve is left, so writes that \
     grow the data are refused; enlarge the volume, add a shard, or delete keys (their space \
-    is reclaimed within 30 seconds)";
+    is reclaimed within 30 seconds)"
+);
 
 /// What one request may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use commands::{CommandError, Growth};
 use planted::Bug;
-use resp::redis::Reply;
+use resp::redis::{Reply, is_refusal};
 use ring::Point;
 use shell::clock::{since_boot, thread_time};
 use shell::rng::SplitMix64;
@@ -147,6 +147,8 @@ struct Run {
     start: Savepoint,
     /// The size of its reply and of all earlier ones.
     reply_bytes: usize,
+    /// See [`Scripts::has_undeclared_keys`].
+    has_undeclared_keys: bool,
 }
 
 impl Rehearsal {
@@ -387,7 +389,19 @@ impl Rehearsal {
                 Some(Verdict::Reply(abort_reply(request, error)))
             }
         };
-        Run { verdict, misses, time, tracked, touched, start, reply_bytes }
+        if matches!(&verdict, Some(Verdict::Reply(Reply::Error(it))) if is_refusal(it.as_bytes())) {
+            self.defer_pipeline(index);
+        }
+        let has_undeclared_keys = scripts.has_undeclared_keys();
+        Run { verdict, misses, time, tracked, touched, start, reply_bytes, has_undeclared_keys }
+    }
+
+    /// Ends the batch before the next request of the client whose request at `index` was refused.
+    /// That client's worker decides whether it may still run.
+    fn defer_pipeline(&mut self, index: usize) {
+        let client_of = |index: usize| self.requests.get(index).map(|it| it.context().client);
+        let next = (index + 1..self.n_active).find(|later| client_of(*later) == client_of(index));
+        self.n_active = next.unwrap_or(self.n_active);
     }
 
     /// Ends the batch at its first unsettled request. Returns that request's verdict, unless it may
@@ -409,10 +423,12 @@ impl Rehearsal {
         if fits && (self.n_settled == 0 || self.n_rounds < MAX_BATCH_ROUNDS) {
             return Some(Progress::Needs(self.next_round()));
         }
-        self.discard_from(self.n_settled);
-        let verdict = self.overflow(CommandError::too_large(format!(
+        let error = CommandError::too_large(format!(
             "ERR a transaction across shards may read at most {max_bytes} bytes; {REMEDY}"
-        )));
+        ));
+        let error = if first.has_undeclared_keys { error.with_undeclared_keys() } else { error };
+        self.discard_from(self.n_settled);
+        let verdict = self.overflow(error);
         if verdict.is_some() && !self.copies.has_dropped_values {
             // Values that were fetched for other requests, or just in case, must not count.
             self.copies.drop_values();

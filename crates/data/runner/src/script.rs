@@ -1,6 +1,7 @@
 //! Shell. Runs scripts and functions in a transaction whose writes are staged.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use commands::CommandError;
 use resp::Command;
 use resp::commands::{
     CommandSpec, Denial, Id, Kind, Rules, check_key_length, lookup, missing_feature,
+    sorts_by_other_keys,
 };
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
@@ -44,12 +46,15 @@ pub struct Scripts {
     used: Duration,
     /// Set while the request is a [trial](Self::start_trial).
     trial_limit: Option<Duration>,
+    has_undeclared_keys: bool,
 }
 
 /// The state of one script invocation.
 struct Run<'a, B> {
     backend: &'a mut B,
     declared_keys: &'a [RecordKey],
+    /// The same keys, once they have to be searched and are too many for a linear search.
+    declared_index: BTreeSet<&'a RecordKey>,
     /// The database in which the script has started, and to which its declared keys belong.
     database: u8,
     limits: Limits,
@@ -62,6 +67,7 @@ struct Run<'a, B> {
     aborted: Option<CommandError>,
     /// The text of the latest [`CommandError::Refused`].
     refusal: Option<Cow<'static, str>>,
+    has_undeclared_keys: bool,
 }
 
 impl Scripts {
@@ -74,18 +80,25 @@ impl Scripts {
             supervisor,
             used: Duration::ZERO,
             trial_limit: None,
+            has_undeclared_keys: false,
         }
     }
 
     /// Starts a request, whose scripts share a time limit.
     pub const fn start_request(&mut self) {
         (self.used, self.trial_limit) = (Duration::ZERO, None);
+        self.has_undeclared_keys = false;
     }
 
     /// Starts a request that can also run elsewhere. After `limit` of CPU time, its script ends
     /// with [`CommandError::Interrupted`], and without a penalty.
     pub const fn start_trial(&mut self, limit: Duration) {
         (self.used, self.trial_limit) = (Duration::ZERO, Some(limit));
+    }
+
+    /// Whether a read-only script of the current request has used a key that it does not declare.
+    pub(crate) const fn has_undeclared_keys(&self) -> bool {
+        self.has_undeclared_keys
     }
 
     pub(crate) const fn supervisor(&self) -> &Arc<Supervisor> {
@@ -165,12 +178,14 @@ impl Scripts {
             database: backend.hash().database,
             backend,
             declared_keys: keys,
+            declared_index: BTreeSet::new(),
             limits: Limits { max_reply_bytes, max_working_bytes, allows_prefix: false, ..limits },
             read_only,
             rules,
             own_limit,
             aborted: None,
             refusal: None,
+            has_undeclared_keys: false,
         };
         let outcome = self.interpreter.with(|interpreter| {
             interpreter.set_time_limit(own_limit.min(max_time));
@@ -184,7 +199,8 @@ impl Scripts {
         if outcome.is_ok() && run.backend.hash().database != run.database {
             run.backend.select(run.database)?;
         }
-        match outcome {
+        self.has_undeclared_keys |= run.has_undeclared_keys;
+        let result = match outcome {
             // The script has not handled the refusal, and must not be applied in part.
             Ok(Reply::Error(text)) if run.refusal.is_some_and(|it| text.starts_with(&*it)) => {
                 Err(CommandError::Refused(text))
@@ -201,7 +217,8 @@ impl Scripts {
                 error @ CommandError::Limit(_) => Err(script.abort(error, self.used, max_time)),
                 error => Err(error),
             },
-        }
+        };
+        result.map_err(|it| if run.has_undeclared_keys { it.with_undeclared_keys() } else { it })
     }
 }
 
@@ -247,7 +264,9 @@ impl<B: Backend> Host for Run<'_, B> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),
             Err(error) if !error.aborts() => Ok(error.into_reply()),
-            Err(CommandError::Refused(text)) => Ok(Reply::Error(self.refusal.insert(text).clone())),
+            Err(error @ CommandError::Refused(_)) => {
+                Ok(Reply::Error(self.refusal.insert(error.into_text()).clone()))
+            }
             Err(reason) => {
                 // `Scripts::run` returns this reason instead of the empty error below.
                 self.aborted = Some(reason);
@@ -276,6 +295,7 @@ impl<'a, B: Backend> Run<'a, B> {
             Id::Info => return Ok(constant_info(command)),
             Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {
+                self.has_undeclared_keys = self.read_only;
                 self.backend.check_limits()?;
                 return self.backend.list(spec.id, command, self.limits);
             }
@@ -293,11 +313,26 @@ impl<'a, B: Backend> Run<'a, B> {
         } else {
             let keys = self.keys_of(command, spec)?;
             let call = Call { command, spec, keys: &keys };
+            // Only a refused read needs this, because a refused write stops all later commands.
+            if self.read_only && !self.has_undeclared_keys && matches!(keys, Cow::Owned(_)) {
+                self.has_undeclared_keys = !self.declares(call);
+            }
             self.backend.admit(call, self.declared_keys.first())?;
             self.backend.run(call, self.limits)
         };
         self.backend.check_limits()?;
         reply
+    }
+
+    /// Whether a call uses only declared keys.
+    fn declares(&mut self, Call { command, spec, keys }: Call<'_>) -> bool {
+        let (declared, index) = (self.declared_keys, &mut self.declared_index);
+        if declared.len() > MAX_SEARCHED_KEYS && index.is_empty() {
+            index.extend(declared);
+        }
+        keys.iter()
+            .all(|key| if index.is_empty() { declared.contains(key) } else { index.contains(key) })
+            && !(spec.id == Id::SortRo && sorts_by_other_keys(command))
     }
 
     fn keys_of(

@@ -1,6 +1,6 @@
 //! Pure. The two ways in which a script fails: catchable errors and uncatchable aborts.
 
-use resp::redis::MAX_SCRIPT_BYTES;
+use resp::redis::{MAX_SCRIPT_BYTES, Refusal};
 
 use crate::limits::{
     MAX_BUFFER_BYTES, MAX_MEMORY_BYTES, MAX_REPLY_DEPTH, MAX_TEXT_BYTES, MAX_VALUES,
@@ -50,6 +50,11 @@ pub(crate) enum Abort {
 }
 
 impl Abort {
+    /// Like [`Self::into_text`], for a caller that cannot tell it from an error in the script.
+    pub(crate) fn into_refusal(self) -> String {
+        Refusal(self.into_text()).to_string()
+    }
+
     /// Returns the text of the error reply.
     pub(crate) fn into_text(self) -> String {
         match self {

@@ -50,7 +50,7 @@ pub fn check(text: &[u8]) -> Result<(), String> {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
         lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
     };
-    outcome.map_err(Abort::into_text)?
+    outcome.map_err(Abort::into_refusal)?
 }
 
 /// One invocation of a script.

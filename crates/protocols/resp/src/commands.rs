@@ -27,6 +27,7 @@ pub use table::{COMMANDS, Id};
 use self::properties::Properties;
 use crate::Command;
 use crate::number::parse_integer;
+use crate::refusal::Refusal;
 
 /// One row of the command table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,10 +120,11 @@ pub const MAX_KEY_BYTES: usize = 65_519;
 pub fn check_key_length(key: &[u8]) -> Result<(), String> {
     #[cold]
     fn too_long(length: usize) -> String {
-        format!(
+        let reason = format!(
             "ERR key of {length} bytes is over the limit of {MAX_KEY_BYTES} bytes; use a shorter \
              key, such as a hash of this one"
-        )
+        );
+        Refusal(reason).to_string()
     }
     if key.len() <= MAX_KEY_BYTES { Ok(()) } else { Err(too_long(key.len())) }
 }

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use crate::encode;
+use crate::refusal::Refusal;
 
 /// The input is not valid RESP. The start of the next frame is unknown, so the connection must be
 /// closed after the error reply is sent.
@@ -85,8 +86,8 @@ pub enum LimitExceeded {
 }
 
 impl LimitExceeded {
-    /// Writes the error reply: `-ERR ...`.
+    /// Writes the error reply, which is a [`Refusal`].
     pub fn encode(&self, out: &mut BytesMut) {
-        encode::error(out, &format!("ERR {self}"));
+        encode::error(out, &Refusal(format!("ERR {self}")).to_string());
     }
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 /// Maximum matching steps of one command, summed over all patterns and texts. This many steps take
 /// a few tenths of a second.
 pub(crate) const MAX_STEPS: usize = 64 << 20;
-const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
+const TOO_EXPENSIVE: &str =
+    crate::refusal!("ERR the pattern takes too long to match; use a simpler one");
 
 /// A glob pattern. Matching takes O(pattern length * text length) steps.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,6 +22,7 @@ mod number;
 mod peek;
 mod read_ahead;
 pub mod redis;
+mod refusal;
 mod reply;
 mod rope;
 mod value;

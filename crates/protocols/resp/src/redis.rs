@@ -39,6 +39,7 @@ use std::borrow::Cow;
 
 pub use crate::glob::Glob;
 pub use crate::number::parse_integer;
+pub use crate::refusal::{Refusal, has_undeclared_keys, is_bare_refusal};
 pub use acl::execute_acl;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
 pub use connection::{
@@ -53,7 +54,7 @@ pub use discovery::{
 pub use double::format_double;
 pub use errors::{
     ErrorKind, NO_SUCH_KEY, NOT_AN_INTEGER, OUTCOME_UNKNOWN, RESTORING, SYNTAX_ERROR, TLS_REQUIRED,
-    TOO_MANY_CLIENTS,
+    TOO_MANY_CLIENTS, is_refusal, is_refusal_frame,
 };
 pub use functions::{
     Catalog, Function, FunctionReference, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES,

@@ -72,7 +72,8 @@ fn check_with(fixture: &mut Fixture, script: &str, call: fn(&mut Fixture, &str) 
             continue;
         }
         let (sent, expected) = line.split_once(" -> ").expect("command -> reply");
-        assert_eq!(call(fixture, sent), expected, "{sent}");
+        // The router's tests check which errors are refusals.
+        assert_eq!(call(fixture, sent).trim_end_matches(resp::refusal!("")), expected, "{sent}");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use resp::redis::{ErrorKind, Reply};
+use resp::redis::{Reply, is_refusal};
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
 use router_protocol::exec;
 use shard_api::delta::Tag;
@@ -52,6 +52,7 @@ impl Connection {
                 Ok(Some(Decoded::Command(command))) => command,
                 Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.client.reject_command();
+                    self.session.stop_pipeline();
                     self.number_reply(0);
                     self.output.push(0, 0, |out| refusal.encode(out));
                     continue;
@@ -139,6 +140,7 @@ impl Connection {
 
     fn execute(&mut self, command: &Command, prefetch: Prefetch) -> CommandOutcome {
         self.retry_rx.mark_unchanged();
+        self.session.check_pipeline();
         let was_locked = self.session.is_locked();
         let was_router = self.session.is_router;
         let thread = &self.thread;
@@ -182,10 +184,8 @@ impl Connection {
     ) {
         match outcome {
             CommandOutcome::Reply(reply, batch) => {
-                if let Reply::Error(text) = &reply
-                    && ErrorKind::of(text.as_bytes()) == ErrorKind::OverLimit
-                {
-                    self.refuse_pipelined_commands();
+                if matches!(&reply, Reply::Error(text) if is_refusal(text.as_bytes())) {
+                    self.session.stop_pipeline();
                 }
                 self.push_reply(reply, batch);
             }
@@ -256,22 +256,11 @@ impl Connection {
     pub(super) async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };
         if Instant::now() >= deadline {
-            self.refuse_pipelined_commands();
+            self.session.stop_pipeline();
             return self.push_reply(Reply::Error(hold.timeout_error()), 0);
         }
         let outcome = self.execute(&command, prefetch);
         self.handle_outcome(outcome, command, prefetch, Some(deadline)).await;
-    }
-
-    /// Keeps the commands that a client has pipelined behind the current one from running. The
-    /// first of them gets a refusal, after which the router resumes the slot.
-    #[cold]
-    fn refuse_pipelined_commands(&mut self) {
-        if let Some(header) = self.session.header.filter(|header| !header.is_alone)
-            && self.session.is_router
-        {
-            self.session.block(header.point.slot());
-        }
     }
 
     async fn reply_with_view(&mut self, number: u64, known: Tag) {

@@ -311,6 +311,7 @@ fn a_router_is_refused_behind_a_command_that_has_timed_out() {
         router.check(&[("INCR k0", "-TRYAGAIN the disk is slow")]).await;
         server.engine.faults().cached_keys = None;
         server.engine.resume();
+        router.write(&header.encode()).await;
         router.check(&[("DEL {k0}order", "-FROZEN")]).await;
     });
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::halt::Halt;
 use super::patience::{ABANDONED, Patience};
+use super::stop::Stop;
 use super::submitted::SubmittedPipeline;
 use crate::data::output::Output;
 use crate::metrics::Counters;
@@ -78,6 +79,10 @@ pub(crate) struct Connection {
     pub(crate) patience: Patience,
     /// Set while no further command may start.
     pub(crate) halt: Option<Halt>,
+    /// Set while new commands may be behind a refusal that the client has not seen.
+    pub(super) stop: Option<Box<Stop>>,
+    /// Under the per-key order, the sequence number of the last command that a deletion waits for.
+    pub(super) last_copy: Option<u64>,
     /// Whether the client has ever sent a command without waiting for the previous reply.
     pub(crate) has_pipelined: bool,
 }
@@ -100,6 +105,8 @@ impl Connection {
             awaits_exec: false,
             patience: Patience::default(),
             halt: None,
+            stop: None,
+            last_copy: None,
             has_pipelined: false,
         }
     }
@@ -174,8 +181,14 @@ impl Connection {
         self.refusal()
     }
 
+    /// Whether the client has yet to be sent the error of a lost or refused command.
+    #[inline]
+    pub(crate) const fn is_halted_or_stopped(&self) -> bool {
+        self.halt.is_some() || self.stop.is_some()
+    }
+
     /// Resumes or closes a halted connection, which has no commands left.
-    pub(crate) fn end_halt(&mut self) {
+    pub(super) fn end_halt(&mut self) {
         match self.halt.take() {
             Some(Halt::LostWrite) if self.has_pipelined => self.stop_reading(),
             Some(Halt::RepliesTooLarge) => self.stop_reading(),

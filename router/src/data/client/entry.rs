@@ -41,8 +41,11 @@ pub(crate) struct PipelineEntry {
     pub(crate) drops_reply: bool,
     pub(crate) order: Order,
     pub(crate) marking: Marking,
-    /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
+    /// What becomes of the commands behind it if it is lost in a strict pipeline. `None` if neither
+    /// its loss nor its refusal affects them.
     pub(crate) if_lost: Option<Halt>,
+    /// Whether it must fail instead of starting, because an earlier command was refused.
+    pub(super) is_stopped: bool,
     /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
     pub(super) selects: Option<u8>,
     /// Boxed to keep entries cheap to move, since most commands never wait.

@@ -2,7 +2,7 @@
 //!
 //! A command is *lost* if it ends in TRYAGAIN or an unknown outcome. Redis has neither, so a client
 //! may pipeline a deletion behind the write that copies a value, or behind the read that takes it.
-//! For the same reason, a pipeline stops at a request that is too large for ringkv.
+//! A refusal causes a [stop](super::stop) instead.
 
 use resp::redis::ErrorKind;
 
@@ -22,7 +22,6 @@ impl Halt {
     pub(super) fn after(self, reply: &[u8]) -> Option<Self> {
         match ErrorKind::of_frame(reply)? {
             ErrorKind::TryAgain | ErrorKind::OutcomeUnknown => Some(self),
-            ErrorKind::OverLimit => Some(Self::Temporary),
             _ => None,
         }
     }
@@ -47,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_error_that_redis_would_not_give_halts_a_pipeline() {
+    fn only_a_lost_command_halts_a_pipeline() {
         use Halt::{LostWrite, Temporary};
         for (if_lost, reply, halt) in [
             (LostWrite, "-TRYAGAIN kv-0 is down", Some(LostWrite)),
             (LostWrite, "-ERR outcome unknown: lost", Some(LostWrite)),
-            (LostWrite, "-ERR reply is over the limit of 9 bytes", Some(Temporary)),
+            (LostWrite, "-ERR reply is over the limit of 9 bytes", None),
             (LostWrite, "-WRONGTYPE not a list", None),
             (LostWrite, "-ERR disk full", None),
             (LostWrite, "+TRYAGAIN", None),

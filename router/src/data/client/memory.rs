@@ -3,7 +3,7 @@
 use std::task::Context;
 use std::time::Duration;
 
-use resp::redis::Session;
+use resp::redis::{Refusal, Session};
 use resp::{Command, PIECE_BYTES};
 use tokio::time::Instant;
 
@@ -282,9 +282,10 @@ impl Accounting<'_> {
             "ERR transaction"
         };
         self.session.reject_command();
-        format!(
+        let reason = format!(
             "{subject} is over the limit of {limit} bytes of memory; split it, or {MORE_MEMORY}"
-        )
+        );
+        Refusal(reason).to_string()
     }
 
     /// Charges the replies that a transaction has delivered without asking the budget.

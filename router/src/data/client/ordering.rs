@@ -139,6 +139,8 @@ fn run_from(
     for (position, entry) in pipeline.behind(first) {
         if matches!(entry.work, Work::Done(_)) {
             continue;
+        } else if entry.is_stopped {
+            break;
         }
         common_slot = common_slot.filter(|slot| last == first && entry.slot() == Some(*slot));
         are_reads = are_reads && entry.may_be_marked(is_held);
@@ -157,6 +159,12 @@ fn run_from(
 }
 
 impl PipelineEntry {
+    /// The error for a command that must not start, because an earlier one was refused.
+    #[inline]
+    pub(crate) const fn stop_error(&self) -> Option<&'static str> {
+        if self.is_stopped { Some(Halt::Temporary.error()) } else { None }
+    }
+
     /// Whether this is a PUBLISH or SPUBLISH outside any script or transaction.
     pub(crate) const fn is_message(&self) -> bool {
         matches!(self.timing.command, Some(Id::Publish | Id::SPublish))
@@ -214,7 +222,7 @@ impl PipelineEntry {
     }
 
     #[inline]
-    fn spec(&self) -> Option<&'static CommandSpec> {
+    pub(super) fn spec(&self) -> Option<&'static CommandSpec> {
         COMMANDS.get(self.timing.command? as usize)
     }
 

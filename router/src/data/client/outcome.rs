@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use invariant::invariant;
+use resp::redis::is_refusal_frame;
 use resp::{PIECE_BYTES, Rope};
 
 use super::entry::{Scope, Work};
-use super::halt::Halt;
 use super::memory::replies::SHORT_REPLY_BYTES;
 use super::{ClientState, Order, RequestOutcome};
+use crate::PipelineOrder;
 use crate::commands::blocking::Path;
 use crate::commands::spanning::Stage;
 use crate::error_replies::may_have_crashed;
@@ -77,18 +78,27 @@ impl ClientState {
         }
     }
 
-    /// Keeps the commands behind the refused one at this position from starting, if it is strict.
-    pub(crate) fn halt_behind(&mut self, position: usize) {
-        let halt = self.pipeline.entry(position).and_then(|entry| entry.if_lost);
-        self.connection.halt = self.connection.halt.max(halt.and(Some(Halt::Temporary)));
+    /// Applies the encoded error of the command at this position to the commands behind it.
+    #[cold]
+    pub(super) fn on_error(&mut self, position: usize, error: &[u8]) {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        if self.thread.config.options.pipeline_order == PipelineOrder::Strict {
+            let halt = entry.if_lost.and_then(|halt| halt.after(error));
+            self.connection.halt = self.connection.halt.max(halt);
+        }
+        if is_refusal_frame(error) {
+            self.stop_behind(position, error);
+        }
     }
 
-    /// Whether every command that has arrived behind a lost one has failed. The replies then wait
-    /// until the socket has been read again, so that no command is taken for a reaction to them.
+    /// Whether every command that has arrived behind a lost or refused one has been dealt with. The
+    /// replies then wait until the socket has been read again, so that no command is taken for a
+    /// reaction to them.
+    #[inline]
     pub(crate) fn is_halt_ending(&self) -> bool {
-        self.connection.halt.is_some()
+        let is_halted = self.connection.halt.is_some();
+        (if is_halted { self.pipeline.is_empty() } else { self.is_stop_answered() })
             && self.connection.is_open()
-            && self.pipeline.is_empty()
             && !self.connection.has_input()
             && !self.is_paused()
     }
@@ -131,6 +141,12 @@ impl ClientState {
         }
         if self.in_flight.round.is_some() {
             return self.hold_reply(position, part, reply);
+        }
+        // The keys of a command in parts are no longer known once it has its reply.
+        if is_refusal_frame(reply.start())
+            && self.pipeline.get(position).is_some_and(|it| matches!(it.work, Work::Gather(_)))
+        {
+            self.stop_behind(position, reply.start());
         }
         let Some(entry) = self.pipeline.entry(position) else { return };
         if entry.is_cached_script() && entry.is_at_shard(&self.routing) {

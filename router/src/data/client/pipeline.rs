@@ -181,6 +181,8 @@ impl Pipeline {
         entry.context.database = database;
         entry.work = work;
         entry.wait = None;
+        // A request that has waited for a lookup may turn out to be a read.
+        entry.if_lost = entry.if_lost.and(entry.halt_if_lost());
     }
 
     /// Makes an unfinished EXEC switch its connection to `database` if it succeeds.
@@ -218,6 +220,7 @@ impl Pipeline {
             order: Order::Bulk,
             marking: Marking::default(),
             if_lost: None,
+            is_stopped: false,
             selects: None,
             wait: None,
         });

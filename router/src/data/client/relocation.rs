@@ -60,7 +60,7 @@ impl ClientState {
     fn is_settling(&self) -> bool {
         let connection = &self.connection;
         connection.is_open()
-            && connection.halt.is_none()
+            && !connection.is_halted_or_stopped()
             && (connection.is_flushed() || connection.awaits_exec)
             && !connection.has_partial_request()
             // With the index of its arguments, even a shorter command can be counted until it ends.

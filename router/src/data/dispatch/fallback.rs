@@ -8,7 +8,7 @@ use super::spanning::request_of;
 use super::transaction::split;
 use crate::commands::spanning::DatabaseRequest;
 use crate::data::client::{ClientState, Work};
-use crate::error_replies::with_advice_to_split;
+use crate::error_replies::{refusal_reply, with_advice_to_split};
 
 impl ClientState {
     /// Handles a request that is too large for a transaction. Returns `None` for any other request.
@@ -34,13 +34,12 @@ impl ClientState {
                     return Some(SendResult::Stalled);
                 }
                 self.thread.counters.transactions.failures.add(1);
-                self.thread.router.supervisor.record_abort(
-                    *request.context(),
-                    request.body().commands(),
-                    String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
-                );
+                let text = String::from_utf8_lossy(&error);
+                let text = text.trim_start_matches('-').trim_end();
+                let supervisor = &self.thread.router.supervisor;
+                supervisor.record_abort(*request.context(), request.body().commands(), text);
+                let error = refusal_reply(text);
                 let error = if parts.is_some() { with_advice_to_split(&error) } else { error };
-                self.halt_behind(position);
                 self.complete(position, error.into());
             }
         }

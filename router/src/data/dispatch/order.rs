@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use planted::Bug;
-use resp::redis::{DATABASES, Namespace, RESTORING, Reply};
+use resp::redis::{DATABASES, Namespace, RESTORING, Refusal, Reply};
 use ring::Feature;
 use tokio::task::spawn_local;
 
@@ -16,7 +16,8 @@ use super::spanning::request_of;
 use crate::commands::blocking::Step;
 use crate::commands::spanning::Spanning;
 use crate::data::client::{
-    Action, ClientState, Conditions, Decision, PipelineEntry, Run, Start, Waiter, Work, decide,
+    Action, ClientState, Conditions, Decision, Halt, PipelineEntry, Run, Start, Waiter, Work,
+    decide,
 };
 use crate::data::worker::Worker;
 use crate::memory::RETRY_DELAY;
@@ -298,9 +299,8 @@ impl ClientState {
     fn step_blocking(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
         let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
         let sequence = self.pipeline.sequence_of(position);
-        let Some(context) = self.pipeline.entry(position).map(|entry| entry.context) else {
-            return SendResult::Sent;
-        };
+        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        let (context, stop_error) = (entry.context, entry.stop_error());
         let reply = loop {
             let Some(blocking) = self.pipeline.blocking_command(position) else {
                 return SendResult::Sent;
@@ -312,8 +312,8 @@ impl ClientState {
                 self.complete(position, Bytes::new().into());
                 return SendResult::Advanced;
             }
-            if let Some(halt) = self.connection.halt {
-                break Reply::Error(halt.error().into());
+            if let Some(error) = self.connection.halt.map(Halt::error).or(stop_error) {
+                break Reply::Error(error.into());
             }
             if let Err(error) = blocking.check_rights(self.session.rights()) {
                 break Reply::Error(error.into());
@@ -323,7 +323,7 @@ impl ClientState {
             }
             let closed = self.thread.router.settings.closed();
             if let Some(error) = closed.refusal(context.database, false) {
-                break Reply::Error(error.into());
+                break Reply::Error(Refusal(error).into());
             }
             let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());
             if blocking.has_waited()

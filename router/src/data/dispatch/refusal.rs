@@ -1,7 +1,7 @@
 //! Shell. Decides whether a command is failed instead of being sent.
 
 use resp::commands::Id;
-use resp::redis::RESTORING;
+use resp::redis::{RESTORING, Refusal};
 use router_protocol::MARKER_DATABASE;
 use router_protocol::settings::Closed;
 use tokio::time::Instant;
@@ -30,9 +30,9 @@ pub(super) fn refusal(
     if closed.is_any()
         && let Some(error) = refusal_if_closed(entry, closed)
     {
-        return Some(error);
+        return Some(Refusal(error).to_string());
     }
-    if let Some(error) = connection.refusal() {
+    if let Some(error) = connection.refusal().or(entry.stop_error()) {
         return Some(error.to_owned());
     }
     let wait = entry.wait.as_ref()?;

@@ -22,8 +22,10 @@ use crate::commands::walk::Walk;
 use crate::data::client::{Action, Work};
 use crate::data::thread::Thread;
 
-const LONG_LOAD: &str = "EXECABORT Transaction discarded because of: it loads a script over 64 \
-    KiB; load that before MULTI";
+const LONG_LOAD: &str = resp::refusal!(
+    "EXECABORT Transaction discarded because of: it loads a script over 64 \
+    KiB; load that before MULTI"
+);
 
 /// The database and the work for the shards, or an immediate reply.
 type Plan = Result<(u8, Work), Reply>;

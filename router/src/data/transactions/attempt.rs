@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commands::Growth;
+use resp::redis::Refusal;
 use ring::{DatabaseSet, Point};
 use runner::{Budget, Finished, Needs, Progress, Rehearsal, Responses, Verdict};
 use store::RecordKey;
@@ -34,7 +35,7 @@ use super::link::{Fault, StepKind, StepLink};
 use super::memory::{self, Reservation};
 use super::routes::{Peer, Routes, empty_lock};
 use super::scheduler::{Batch, HolderId, PATIENCE};
-use crate::error_replies::{MORE_MEMORY, error_reply};
+use crate::error_replies::{MORE_MEMORY, refusal_reply};
 use crate::routing::table::ShardIndex;
 pub(super) use databases::Conclusion;
 use modes::Modes;
@@ -233,7 +234,7 @@ impl<'a, 'batch> Attempt<'a, 'batch> {
             let text = format!(
                 "ERR transaction is over the limit of {max_keys} keys; split it, or {MORE_MEMORY}"
             );
-            return Err(AbortReason::Error(error_reply(&text)));
+            return Err(AbortReason::Error(refusal_reply(&text)));
         }
         loop {
             let responses =
@@ -308,11 +309,13 @@ impl<'a, 'batch> Attempt<'a, 'batch> {
         if thread.now() <= self.started + limit {
             return Ok(());
         }
-        Err(AbortReason::Error(error_reply(&format!(
+        let refusal = Refusal(format!(
             "ERR a transaction across shards may fetch keys for at most {} ms; nothing was \
              applied; do less at once, or raise --max-script-ms (node.maxScriptMilliseconds)",
             limit.as_millis()
-        ))))
+        ));
+        // Declared keys take few rounds.
+        Err(AbortReason::Error(refusal_reply(&refusal.with_undeclared_keys().0)))
     }
 
     /// Waits until every shard has passed the time that the results reveal. Asking again usually
@@ -344,5 +347,5 @@ fn reserve(memory: &mut Reservation, n_bytes: usize) -> Result<(), AbortReason> 
 
 fn internal_error() -> AbortReason {
     let text = "ERR the router has failed to run the transaction; nothing was applied; report this";
-    AbortReason::Error(error_reply(text))
+    AbortReason::Error(refusal_reply(text))
 }

@@ -11,7 +11,7 @@ use crate::CommandError;
 pub(crate) const MAX_BYTES: usize = 1 << 20;
 /// Size of a field's two length prefixes.
 pub(crate) const FIELD_BYTES: usize = 8;
-pub(crate) const DAMAGED: &str = "ERR the hash is damaged";
+pub(crate) const DAMAGED: &str = resp::refusal!("ERR the hash is damaged");
 /// Commands with at least this many fields use a hash map instead of a linear search.
 pub(super) const MIN_FIELDS_FOR_MAP: usize = 16;
 

@@ -12,7 +12,7 @@ use commands::{Change, CommandError, Growth, Keyspace as _};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{Id, Kind};
-use resp::redis::{Blocking, Reply};
+use resp::redis::{Blocking, Refusal, Reply};
 use ring::KeyHash;
 use router_protocol::RequestContext;
 use router_protocol::attempt::Mode;
@@ -179,8 +179,8 @@ impl<'a> RequestView<'a> {
         if let Some(refusal) = self.command.refusal
             && !request.has_script()
         {
-            // A shard refuses such a request before it starts.
-            return Err(refusal.to_owned().into());
+            // A shard refuses such a request before it starts, and so without EXECABORT.
+            return Err(CommandError::Redis(Refusal(refusal).into()));
         }
         result.and_then(|reply| self.check_writes().map(|()| reply))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::HashMap;
 use mlua::{Lua, Table, Value};
-use resp::redis::{Function, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
+use resp::redis::{Function, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Refusal, Reply};
 
 use super::{Compiled, Interpreter, Origin};
 use crate::Host;
@@ -105,11 +105,12 @@ pub fn load_libraries(
     let mut n_bytes_left = MAX_CATALOG_BYTES;
     let load = |source: Bytes| {
         if source.len() > MAX_LIBRARY_BYTES {
-            return Err(format!("ERR a library is limited to {MAX_LIBRARY_BYTES} bytes; split it"));
+            let reason = format!("ERR a library is limited to {MAX_LIBRARY_BYTES} bytes; split it");
+            return Err(Refusal(reason).to_string());
         }
         let (name, code) = split_library(&source)?;
-        let registered = interpreter.register(code).map_err(Abort::into_text)??;
-        let functions = describe(&registered, &mut n_bytes_left).map_err(Abort::into_text)?;
+        let registered = interpreter.register(code).map_err(Abort::into_refusal)??;
+        let functions = describe(&registered, &mut n_bytes_left).map_err(Abort::into_refusal)?;
         if functions.is_empty() {
             return Err("ERR No functions registered".to_owned());
         }

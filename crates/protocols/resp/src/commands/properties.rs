@@ -1,7 +1,7 @@
 //! Pure. How a command uses its keys. Each row of the table states these properties, and the
 //! methods here refine them for the commands whose options change them.
 
-use super::{CommandSpec, Id, Spread};
+use super::{CommandSpec, Id, Kind, Spread};
 use crate::Command;
 
 /// The columns that a command on keys must state.
@@ -184,6 +184,17 @@ impl CommandSpec {
         let is_removal = self.id == Id::XGroup
             && (command.arg_is(1, "DESTROY") || command.arg_is(1, "DELCONSUMER"));
         if is_removal { Growth::None } else { self.properties.growth }
+    }
+
+    /// Whether the command only removes or moves keys or elements. Changing a TTL does not count.
+    #[inline]
+    pub const fn removes_data(&self) -> bool {
+        let changes_ttl =
+            matches!(self.id, Id::Expire | Id::ExpireAt | Id::PExpire | Id::PExpireAt | Id::GetEx)
+                || matches!(self.id, Id::Persist | Id::HPersist);
+        matches!((self.kind, self.properties.growth), (Kind::Write, Growth::None))
+            && !changes_ttl
+            && !self.is_script()
     }
 
     /// What `command` changes in the keys that it writes.

@@ -4,6 +4,7 @@
 //! and other releases match on them.
 
 use super::functions::NO_SUCH_FUNCTION;
+use crate::refusal::has_mark;
 
 /// The error for an argument that is not a valid integer.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -116,6 +117,17 @@ impl ErrorKind {
     pub const fn is_transient(self) -> bool {
         matches!(self, Self::TryAgain | Self::Loading | Self::Unavailable)
     }
+}
+
+/// Whether the text of an error reports a [`Refusal`](super::Refusal).
+pub fn is_refusal(text: impl AsRef<[u8]>) -> bool {
+    has_mark(text.as_ref()) || ErrorKind::of(text) == ErrorKind::OverLimit
+}
+
+/// Whether an encoded reply is an error that reports a [`Refusal`](super::Refusal).
+#[inline]
+pub fn is_refusal_frame(frame: &[u8]) -> bool {
+    frame.strip_prefix(b"-").is_some_and(is_refusal)
 }
 
 #[cfg(test)]

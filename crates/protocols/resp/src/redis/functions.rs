@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::publishing::mentions_publish;
 use crate::Command;
+use crate::refusal::Refusal;
 
 /// Maximum size of a library's source.
 pub const MAX_LIBRARY_BYTES: usize = 2 << 20;
@@ -174,10 +175,11 @@ impl Catalog {
         let words: Vec<_> = [Bytes::from_static(FORMAT)].into_iter().chain(libraries).collect();
         let encoded = [&stamp[..], Command::new(&words).raw()].concat();
         if encoded.len() > MAX_CATALOG_BYTES {
-            return Err(format!(
+            let reason = format!(
                 "ERR all libraries together are limited to {MAX_CATALOG_BYTES} bytes; remove one \
                  with FUNCTION DELETE"
-            ));
+            );
+            return Err(Refusal(reason).to_string());
         }
         Ok(encoded.into())
     }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::publishing::mentions_publish;
 use super::{CommandResult, MAX_LIBRARY_BYTES, Reply, is_function_call};
 use crate::commands::{CommandSpec, Role, arity_error, lookup, unknown_subcommand_error};
+use crate::refusal::Refusal;
 use crate::{Command, CommandBuilder, is_keyword};
 
 /// The reserved database in which a cluster stores scripts. Redis clients cannot select it.
@@ -287,11 +288,11 @@ impl ScriptCache {
                 let text = command.arg(2).unwrap_or_default();
                 check(text)?;
                 if text.len() > self.max_script_bytes() {
-                    return Err(format!(
+                    return Err(Refusal(format!(
                         "ERR the script cache is limited to {} bytes; raise --max-clients-bytes, \
                          or send the script with EVAL",
                         self.max_bytes
-                    )
+                    ))
                     .into());
                 }
                 self.insert(text);

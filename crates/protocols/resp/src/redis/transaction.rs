@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{Reply, check_subcommand, parse_database, parse_integer};
 use crate::Command;
 use crate::commands::{CommandSpec, Id, Kind, Rights, lookup};
+use crate::refusal::Refusal;
 
 /// The default limit on the memory of the queued commands, in bytes.
 pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
@@ -190,7 +191,7 @@ impl Transaction {
                 continue;
             }
             if self.watched.len() >= MAX_WATCHED_KEYS {
-                return Err("ERR too many keys are watched; send UNWATCH first");
+                return Err(crate::refusal!("ERR too many keys are watched; send UNWATCH first"));
             }
             self.n_bytes += key.len();
             self.watched.push(WatchedKey { key: Bytes::copy_from_slice(&key), version, database });
@@ -244,10 +245,10 @@ impl Transaction {
                 self.selected = selected_by(command, database).or(self.selected);
                 return Some(Reply::Simple("QUEUED"));
             }
-            Some(_) if self.memory_bytes() + command.raw().len() > max_bytes => format!(
+            Some(_) if self.memory_bytes() + command.raw().len() > max_bytes => Refusal(format!(
                 "ERR a transaction is limited to {max_bytes} bytes here; split it, or use a \
                  router's RESP port, where --max-clients-bytes sets the limit"
-            )
+            ))
             .into(),
             Some(_) => {
                 self.selected = selected_by(command, database).or(self.selected);

@@ -220,7 +220,7 @@ fn a_damaged_hash_returns_an_error() {
         fixture.damage(b"h", record);
         let many = format!("HMGET h{}", " c".repeat(40));
         for command in ["HSET h c 1", "HDEL h c", "HGET h c", "HGETALL h", "HLEN h", &many] {
-            assert_eq!(fixture.call(command), "ERR the hash is damaged", "{command}");
+            assert!(fixture.call(command).starts_with("ERR the hash is damaged"), "{command}");
         }
     }
 }

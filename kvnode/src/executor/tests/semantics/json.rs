@@ -130,7 +130,7 @@ fn documents_and_replies_are_limited() {
     for line in
         ["JSON.SET d $ [1e15,1e15]", "JSON.SET d $[0][*] 1000", "JSON.ARRAPPEND d $ 12345678"]
     {
-        assert!(shard.call(line).ends_with("raise --max-value-bytes"), "{line}");
+        assert!(shard.call(line).contains("raise --max-value-bytes"), "{line}");
     }
     for line in
         ["JSON.GET d $[0,0,0]", "JSON.GET d INDENT ____", "JSON.MGET d d d .", "JSON.ARRPOP d"]

@@ -23,7 +23,7 @@ use crate::data::transactions::commit::{Commit, Committer};
 use crate::data::transactions::memory::Reservation;
 use crate::data::transactions::scheduler::PATIENCE;
 use crate::data::transactions::unit::{Division, Unit, roster};
-use crate::error_replies::error_reply;
+use crate::error_replies::refusal_reply;
 use crate::routing::table::ShardIndex;
 
 /// A listing that has found no snapshot free keeps its lock for at most this many rounds instead.
@@ -242,7 +242,7 @@ impl<'a> Attempt<'a, '_> {
             if scanner.name_bytes > max_bytes {
                 let limit = format!("over the limit of {max_bytes} bytes");
                 let text = format!("ERR the matching keys are {limit}; use SCAN");
-                return Err(AbortReason::Error(error_reply(&text)));
+                return Err(AbortReason::Error(refusal_reply(&text)));
             }
         }
         Ok(scanner.next_point().is_none())
