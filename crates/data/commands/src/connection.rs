@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use receipts::SessionId;
@@ -137,10 +138,13 @@ impl ShardSession {
         self.client.execute(id, command, now_ms, check)
     }
 
-    /// The ranges in which this router's commands are rejected.
+    /// The ranges in which the running request is rejected. There are none for a request that runs
+    /// alone, because no rejected command of its client can be in flight.
     #[inline]
-    pub const fn blocked_ranges(&self) -> &RangeSet {
-        &self.blocked_ranges
+    pub fn blocked_ranges(&self) -> &RangeSet {
+        static NONE: LazyLock<RangeSet> = LazyLock::new(RangeSet::default);
+        let is_alone = self.header.as_ref().is_some_and(|header| header.is_alone);
+        if is_alone { &NONE } else { &self.blocked_ranges }
     }
 
     /// Rejects this router's commands on the range until the router sends RINGKV.RESUME.

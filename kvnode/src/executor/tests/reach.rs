@@ -1,4 +1,5 @@
 use router_protocol::alone::DECLINED;
+use router_protocol::{Header, RequestContext};
 
 use super::*;
 
@@ -21,6 +22,18 @@ fn a_request_that_leaves_its_slot_goes_back_to_its_router() {
         assert!(shard.call_as_router("GET a").ends_with(&format!("FROZEN {slot}")));
         assert_eq!(shard.reply("EXISTS a b"), Reply::Integer(0));
     }
+}
+
+#[test]
+fn a_request_that_has_left_its_slot_runs_alone_before_the_slot_is_resumed() {
+    let mut shard = Fixture::new();
+    assert!(shard.call_as_router(SCRIPT).ends_with("ESCAPED"));
+    let plain = Header::new(RequestContext::anonymous(0));
+    shard.router.header = Some(Header { is_alone: true, ..plain });
+    shard.call_as_router(SCRIPT);
+    assert_eq!(shard.reply("EXISTS a b"), Reply::Integer(2));
+    shard.router.header = Some(plain);
+    assert!(shard.call_as_router("GET a").contains("FROZEN"));
 }
 
 #[test]
