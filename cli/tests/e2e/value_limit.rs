@@ -86,7 +86,7 @@ async fn require_limit(client: &mut Client, n_bytes: usize) -> anyhow::Result<()
     wait::until(&reported, SETTLE_TIMEOUT, async || {
         client.require("CONFIG GET proto-max-bulk-len", &reported).await?;
         let refusal = client.words(&format!("SETRANGE grown {n_bytes} x")).await?;
-        ensure!(refusal.ends_with(&remedy), "{refusal}");
+        ensure!(refusal.contains(&remedy), "{refusal}");
         Ok(())
     })
     .await

@@ -3,6 +3,25 @@ use router_protocol::attempt::Mode;
 
 use super::*;
 
+impl Fixture {
+    /// Like [`Self::batch`], with a client of its own for each request.
+    fn batch_of_clients(&mut self, requests: impl IntoIterator<Item = Request>) -> Vec<String> {
+        self.batch(requests.into_iter().zip(0..).map(|(old, client)| {
+            let context = router_protocol::RequestContext { client, ..*old.context() };
+            let mut request = Request::new(context, HASH, old.body().clone(), LIMITS);
+            request.full_databases = old.full_databases;
+            request
+        }))
+    }
+}
+
+#[test]
+fn a_refusal_defers_the_later_requests_of_its_client() {
+    let mut data = Fixture { max_growth: Growth::Incidental, ..Fixture::new() };
+    let replies = data.batch(["SET copy 1", "DEL original"].map(plain));
+    assert!(replies[0].starts_with("-ERR disk full") && replies[1] == "deferred", "{replies:?}");
+}
+
 #[test]
 fn requests_see_earlier_writes_and_share_one_round() {
     let mut data = Fixture::new();
@@ -17,7 +36,8 @@ fn an_aborted_request_does_not_affect_the_others() {
     let mut data = Fixture::new();
     let aborted =
         exec(&[], &["INCR a", "INCR a", "SET b 1", "PUBLISH c m", "EVAL redis.call('FLUSHDB') 0"]);
-    let replies = data.batch([plain("INCR a"), aborted, plain("MOVE a x"), plain("MGET a b")]);
+    let replies =
+        data.batch_of_clients([plain("INCR a"), aborted, plain("MOVE a x"), plain("MGET a b")]);
     assert!(replies[1].starts_with("-EXECABORT") && replies[2].starts_with("-ERR"), "{replies:?}");
     assert_eq!((replies[3].as_str(), data.messages.len()), ("1 _", 0));
 }
@@ -87,7 +107,7 @@ fn a_full_database_refuses_only_the_requests_that_add_data_to_it() {
         request.full_databases.push(crate::FullDatabase { database, max_growth, error });
         request
     };
-    let replies = data.batch([
+    let replies = data.batch_of_clients([
         with_full(0, exec(&[], &["DEL a", "SET c 1"])),
         with_full(0, script("call('SET', 'd', 1)")),
         with_full(0, plain("DEL b")),
@@ -103,7 +123,7 @@ fn a_full_disk_refuses_only_the_requests_that_add_data() {
     let mut data = Fixture::new();
     data.call("MSET a 1 b 2");
     data.max_growth = Growth::Incidental;
-    let replies = data.batch([
+    let replies = data.batch_of_clients([
         exec(&[], &["DEL a", "SET c 1"]),
         script("call('SET', 'd', 1)"),
         script("call('DEL', 'b') call('SET', 'e', 1)"),
@@ -118,8 +138,8 @@ fn a_full_disk_refuses_only_the_requests_that_add_data() {
 fn a_damaged_key_cannot_be_read_but_can_be_deleted() {
     let mut data = Fixture { damaged: Some(key("a")), ..Fixture::new() };
     assert_eq!(
-        data.batch(["MGET a b", "DEL a b", "GET a"].map(plain)),
-        ["-ERR damaged", ":1", "_"]
+        data.batch_of_clients(["MGET a b", "DEL a b", "GET a"].map(plain)),
+        [resp::refusal!("-ERR damaged"), ":1", "_"]
     );
 }
 
