@@ -224,9 +224,10 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
 
 fn warn_of_result(args: &ImportArgs, result: &Summary) {
     warn_of_evictions(result.evicted);
-    if let Some(difference) = &result.difference {
+    // Any other import has warned of its difference by itself.
+    if let Some(difference) = result.difference.as_ref().filter(|_| args.follow || args.finish) {
         warn(&format!("the cluster is not an exact copy of the source: {difference}"));
-    } else if result.source_had_writes {
+    } else if result.source_had_writes && result.difference.is_none() {
         warn(
             "the source had writes during the import; all imported keys were equal afterwards, but \
              later writes are not copied; to import a server that is in use, pass --follow",
@@ -291,12 +292,14 @@ fn options(args: &ImportArgs, source: Option<&SourceUrl>) -> Result<Options, Fai
         tls: source_tls(args, source)?,
         skip_file: args.skip_unsupported.clone(),
         follow: args.follow,
-        databases: args.databases.map()?,
-        only: patterns(&args.only)?,
-        overwrite: args.overwrite,
-        replace_libraries: args.databases.replace_libraries,
-        allow_differences: args.allow_differences,
-        keep_settings: args.keep_settings,
+        load: bulk::load::Options {
+            databases: args.databases.map()?,
+            only: patterns(&args.only)?,
+            overwrite: args.overwrite,
+            replace_libraries: args.databases.replace_libraries,
+            allow_differences: args.allow_differences,
+            keep_settings: args.keep_settings,
+        },
         ..Options::default()
     };
     if let Some(bytes) = args.max_value_bytes {

@@ -1,12 +1,14 @@
 //! Shell. `ringkv restore`: writes the keys of a backup to a cluster.
 
+mod differences;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Instant;
 
 use backup::archive::{Moment, Scratch, format_time};
 use backup::{RestoreOptions, Restored, Selector};
-use bulk::{Progress, Written};
+use bulk::{KeyPatterns, Progress, Written};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -55,6 +57,12 @@ pub(crate) struct RestoreArgs {
     /// Replace keys that exist in the cluster, or users with --only-users
     #[arg(long)]
     overwrite: bool,
+    /// Succeed even if keys that the cluster already has differ from the backup
+    #[arg(long)]
+    allow_differences: bool,
+    /// Leave the cluster's settings as they are, and only warn if they differ from the backup's
+    #[arg(long)]
+    keep_settings: bool,
     /// Give keys the TTLs that they had at the time of the backup, even if they have since expired
     #[arg(long, requires = "only")]
     resume_ttls: bool,
@@ -98,7 +106,8 @@ Examples:
 
 Without --only, --shard or --overwrite, the target databases must be empty. They answer LOADING
 until they have been compared with the backup. If a restore is interrupted, run it again, or give it
-up with FLUSHDB or FLUSHALL. It never deletes keys, and skips those that have expired.
+up with FLUSHDB or FLUSHALL. It never deletes keys, and skips those that have expired. With --only
+or --shard, it keeps existing keys, and fails at the end if they differ from the backup.
 `ringkv backup --help` explains the credentials.";
 
 impl RestoreArgs {
@@ -117,11 +126,15 @@ impl RestoreArgs {
             scratch: Scratch { directory, cache: self.cache_dir.clone() },
             selector: self.id.unwrap_or(Selector::Unspecified),
             key: self.key.read()?,
-            only: self.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
-            overwrite: self.overwrite,
+            load: bulk::load::Options {
+                only: KeyPatterns::new(self.only.iter().cloned().map(OsString::into_encoded_bytes)),
+                overwrite: self.overwrite,
+                allow_differences: self.allow_differences,
+                keep_settings: self.keep_settings,
+                replace_libraries: self.databases.replace_libraries,
+                databases: self.databases.map()?,
+            },
             resume_ttls: self.resume_ttls,
-            replace_libraries: self.databases.replace_libraries,
-            databases: self.databases.map()?,
             require_colocation: self.require_colocation
                 || !self.spread
                     && std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_none_or(|it| it != "false"),
@@ -130,7 +143,11 @@ impl RestoreArgs {
 }
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
-    args.job.report(run_to_end(restore(args)))
+    let result = run_to_end(restore(args));
+    // A restore that is incomplete still has a result to print.
+    let error = result.as_ref().ok().and_then(|(it, _)| it["error"].as_str()).map(Failure::other);
+    args.job.report(result)?;
+    error.map_or(Ok(()), Err)
 }
 
 async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
@@ -168,7 +185,7 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         return Ok((json!({"id": null, "keys": 0, "no_backup": true}), text));
     };
 
-    let Restored { id, keys, written, already_finished, is_point } = restored;
+    let Restored { id, keys, written, differences, already_finished, is_point } = restored;
     let source = match is_point {
         true => format!("the point of {} ({id})", format_time(id.unix_ms())),
         false => format!("backup {id}"),
@@ -183,21 +200,27 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         let [written, existing, expired] = [written, existing, expired].map(humanize::count);
         format!(
             "restored {source} in {}\n{}: {written} written, {existing} already present, \
-             {expired} expired\n",
+             {expired} expired\n{}",
             humanize::duration(started.elapsed()),
             humanize::plural(keys, "key"),
+            differences::table(&differences),
         )
     };
-    let document = json!({
+    let mut document = json!({
         "id": id,
         "created_at": id.created_at(),
         "keys": keys,
         "written": written,
         "existing": existing,
         "expired": expired,
+        "different": differences.count,
+        "differences": differences::to_json(&differences),
         "already_finished": already_finished,
         "warnings": progress.reading().warnings,
         "seconds": started.elapsed().as_secs_f64(),
     });
+    if differences.count > 0 && !args.allow_differences {
+        document["error"] = json!(differences::explain(&differences, id, &options.load.databases));
+    }
     Ok((document, text))
 }

@@ -173,15 +173,17 @@ fn shorten(mut result: Value) -> String {
     result.to_string()
 }
 
-/// Drops the end of the list of pruned backups, or else of a long error or the warnings, or else
+/// Drops the end of a list of pruned backups or differing keys, or else of a long error or the warnings, or else
 /// the largest field that is not essential. Returns `None` if there is nothing left to drop.
 fn drop_least_important(fields: &mut Map<String, Value>) -> Option<()> {
     let size = |value: &Value| value.to_string().len();
-    if let Some(Value::Array(ids)) = fields.get_mut("pruned")
-        && !ids.is_empty()
-    {
-        ids.truncate(ids.len() * 3 / 4);
-        return Some(());
+    for name in ["pruned", "differences"] {
+        if let Some(Value::Array(items)) = fields.get_mut(name)
+            && !items.is_empty()
+        {
+            items.truncate(items.len() * 3 / 4);
+            return Some(());
+        }
     }
     for name in ["error", "warnings"] {
         if let Some(message) = fields.get_mut(name).filter(|it| size(it) > MIN_MESSAGE_BYTES) {

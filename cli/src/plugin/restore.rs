@@ -59,6 +59,12 @@ struct RestoreJob {
     /// Replace keys that exist in the cluster
     #[arg(long)]
     overwrite: bool,
+    /// Succeed even if keys that the cluster already has differ from the backup
+    #[arg(long)]
+    allow_differences: bool,
+    /// Leave the cluster's settings as they are, and only warn if they differ from the backup's
+    #[arg(long)]
+    keep_settings: bool,
     /// Give keys the TTLs that they had at the time of the backup, even if they have since expired
     #[arg(long, requires = "only")]
     resume_ttls: bool,
@@ -110,6 +116,8 @@ impl RestoreJob {
         let flags = [
             ("--before-flush", self.before_flush),
             ("--overwrite", self.overwrite),
+            ("--allow-differences", self.allow_differences),
+            ("--keep-settings", self.keep_settings),
             ("--resume-ttls", self.resume_ttls),
             ("--replace-libraries", self.replace_libraries),
             ("--spread", self.spread),

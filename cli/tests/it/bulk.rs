@@ -30,6 +30,18 @@ pub(crate) fn client(cluster: &Cluster) -> bulk::Cluster {
     bulk::Cluster::new(format!("http://127.0.0.1:{}", cluster.local.http), http_client(cluster))
 }
 
+/// The digest of all keys of a snapshot.
+pub(crate) async fn digest(
+    snapshot: &bulk::Snapshot,
+    start_ms: u64,
+    progress: &Progress,
+) -> Digest {
+    let (all, mut sum) = (bulk::KeyPatterns::default(), Digest::new(start_ms));
+    let digests = snapshot.digests(ring::DatabaseSet::ALL, &all, start_ms, progress).await;
+    digests.expect("digests").values().for_each(|digest| sum.merge(digest));
+    sum
+}
+
 pub(crate) fn string(database: u32, key: &str, value: &str, expiry_ms: Option<u64>) -> Entry {
     let value = Value::String(value.to_owned().into());
     Entry { database, key: key.to_owned().into(), expiry_ms, value }
@@ -72,7 +84,7 @@ async fn writes_are_repeatable_and_match_a_snapshot() {
     let mut expected = Digest::new(now_ms);
     entries.iter().for_each(|entry| expected.add(entry));
     let (snapshot, progress) = (client.snapshot(MAX_PAUSE).await.unwrap(), Progress::new());
-    let found = snapshot.digest(now_ms, &progress).await.unwrap();
+    let found = digest(&snapshot, now_ms, &progress).await;
     assert_eq!(found.checksum(now_ms), expected.checksum(now_ms));
     let reading = progress.reading();
     assert_eq!((Some(reading.done), reading.keys), (reading.total, 299));
@@ -111,7 +123,7 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
     assert_eq!(cluster.send_commands("DBSIZE\r\nKEYS *\r\nFLUSHDB"), ":0\r\n*0\r\n+OK\r\n");
     assert_eq!(cluster.converged()[0]["keys"], 0);
     let snapshot = client.snapshot_for_restore(MAX_PAUSE).await.unwrap();
-    assert_eq!(snapshot.digest(0, &Progress::new()).await.unwrap().checksum(0).keys, 0);
+    assert_eq!(digest(&snapshot, 0, &Progress::new()).await.checksum(0).keys, 0);
     drop(snapshot);
     bulk::wait_for_snapshots_to_end().await;
 

@@ -126,7 +126,8 @@ fn a_restore_that_selects_nothing_fails_but_an_empty_backup_is_restored() {
 #[test]
 fn a_limit_refuses_a_merge_before_it_writes_but_not_the_filling_of_a_database() {
     let cluster = Cluster::start(&format!("{OPTIONS} --max-database-bytes 1=64KiB"));
-    let writes = Vec::from_iter((0..100).map(|n| format!("SETRANGE {n} 99999 v")));
+    let script = "redis.call('SET',KEYS[1],string.rep('v',100000))";
+    let writes = Vec::from_iter((0..100).map(|n| format!("EVAL \"{script}\" 1 {n}")));
     cluster.send_commands(&writes.join("\r\n"));
     back_up(&cluster);
     assert_fails(&cluster, "restore saved --db 0:1 --only *", "raise --max-database-bytes");
@@ -139,7 +140,7 @@ fn a_limit_refuses_a_merge_before_it_writes_but_not_the_filling_of_a_database() 
 
     let lowered = Cluster::start("--shards 1 --max-value-bytes 64KiB");
     let restore = format!("restore {}", cluster.dir.path().join("saved").display());
-    assert_fails(&lowered, &restore, "nothing was restored; raise --max-value-bytes");
+    assert_fails(&lowered, &restore, "no key was written; raise --max-value-bytes");
     assert_eq!(lowered.send_commands("DBSIZE"), ":0\r\n");
     lowered.stop();
     cluster.stop();

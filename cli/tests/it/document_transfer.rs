@@ -20,7 +20,7 @@ async fn saved() -> Cluster {
 async fn digest(cluster: &Cluster) -> Digest {
     let snapshot = client(cluster).snapshot(std::time::Duration::from_secs(2)).await;
     let snapshot = snapshot.expect("a snapshot");
-    let digest = snapshot.digest(0, &Progress::new()).await.expect("a digest");
+    let digest = crate::bulk::digest(&snapshot, 0, &Progress::new()).await;
     snapshot.close().await;
     digest
 }

@@ -36,6 +36,7 @@ mod side_effects;
 mod signals;
 mod stored_users;
 mod tls_options;
+mod undo;
 mod usage;
 mod variables;
 

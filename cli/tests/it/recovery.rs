@@ -62,40 +62,6 @@ fn a_lineage_survives_a_restart_and_a_flush_but_is_not_shared_with_a_copy() {
 }
 
 #[test]
-fn a_restore_names_the_keys_of_any_type_that_it_leaves_different() {
-    let cluster = Cluster::start("--shards 1 --max-value-bytes 1MiB");
-    // The name of a key, the command that creates it, and one that changes it.
-    let many: String = (0..1_500).map(|n| format!(" {n}")).collect();
-    let large = format!("RPUSH @{many}");
-    let shapes = [
-        ("string", "SET @ 9000", "APPEND @ 0"),
-        ("type", "SET @ 1", "DEL @\r\nSADD @ 1"),
-        ("hash", "HSET @ a 1 b 2", "HSET @ b 3"),
-        ("fields", "HSETEX @ EX 9000 FIELDS 1 a 1", "HSET @ a 2"),
-        ("list", large.as_str(), "LSET @ 1400 x"),
-        ("set", "SADD @ a b", "SADD @ c"),
-        ("scores", "ZADD @ 0.1 a inf b", "ZINCRBY @ 1 a"),
-        ("stream", "XADD @ 1-1 a 1", "XDEL @ 1-1\r\nXADD @ 2-1 a 1"),
-    ];
-    for (name, create, _) in shapes {
-        cluster.send_commands(&create.replace('@', name));
-    }
-    run(&cluster, "backup saved");
-    assert_eq!(run(&cluster, "restore saved --only *")["warnings"], json!([]));
-
-    for (name, _, change) in shapes {
-        cluster.send_commands(&change.replace('@', name));
-    }
-    let restored = run(&cluster, "restore saved --only *");
-    assert_eq!(restored["written"], 0);
-    assert_warns(&restored, r#"first: \"list\""#);
-    for (name, ..) in shapes {
-        assert_warns(&restored, &format!(r#"\"{name}\" (db 0)"#));
-    }
-    cluster.stop();
-}
-
-#[test]
 fn a_shard_is_restored_without_the_keys_of_the_others() {
     let cluster = Cluster::start("--shards 2");
     cluster.converged();

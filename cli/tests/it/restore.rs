@@ -3,6 +3,7 @@
 use axum::http::Method;
 use backup::archive::Scratch;
 use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
+use bulk::load::LoadError;
 use bulk::{Marker, MarkerState, Operation, Progress, Write};
 use serde_json::Value;
 use testkit::TIMEOUT;
@@ -44,12 +45,9 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
         moment: None,
         scratch: Scratch { directory: cluster.dir.path().to_owned(), cache: None },
         key: None,
-        only: Vec::new(),
+        load: bulk::load::Options::default(),
         shard: None,
-        overwrite: false,
         resume_ttls: false,
-        replace_libraries: false,
-        databases: bulk::DatabaseMap::default(),
         require_colocation: false,
     };
     let (client, progress) = (client(cluster), Progress::new());
@@ -100,7 +98,7 @@ async fn a_flush_stops_a_restore_and_allows_backups_again() {
     let cluster = start(KEYS).await;
     let flush = || assert_eq!(cluster.send_commands("FLUSHDB"), "+OK\r\n");
     let error = restore_with(&cluster, flush).await.unwrap_err();
-    assert!(matches!(error, Error::Target(_)), "{error}");
+    assert!(matches!(error, Error::Cluster(bulk::Error::Load(LoadError::ClaimLost))), "{error}");
     assert!(count_keys(&cluster) < KEYS);
     cluster.run("backup others");
     cluster.stop();
@@ -116,11 +114,11 @@ async fn an_interrupted_restore_blocks_backups_until_all_keys_are_restored() {
     let marker = Marker { operation: Operation::Restore, source, state: MarkerState::Running };
     assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
     cluster.send_commands("SET k1 new");
-    cluster.run("restore backups --only k1*");
+    cluster.run("restore backups --only k1* --allow-differences");
     let refusal = client(&cluster).snapshot(std::time::Duration::from_secs(2)).await.unwrap_err();
     assert!(matches!(refusal, bulk::Error::RestoreUnfinished { .. }), "{refusal}");
 
-    cluster.run("restore backups --only *");
+    cluster.run("restore backups --only * --allow-differences");
     assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
     cluster.run("backup backups");
     cluster.stop();

@@ -84,7 +84,7 @@ fn a_restore_changes_no_answer_in_a_database_that_is_in_use() {
     assert!(mapped.contains("json-documents@3 is now 'no'") && !mapped.contains("CLUSTER"));
     assert!(restore("--only h*").contains("CONFIG SET standalone-databases"));
     assert_eq!(answering(&cluster.local), [0]);
-    assert!(restore("--only *").contains("refuses CLUSTER in database 2,3;"));
+    assert!(restore("--only *").contains("standalone-databases stays as it is"));
     assert_eq!(answering(&cluster.local), [0, 1]);
     cluster.stop();
 }
@@ -120,7 +120,7 @@ fn a_backup_records_the_answers_that_clients_have_got() {
     old.restart_with_ring(|ring| ring.initial_version = None);
     old.send_commands("SET setting volume\r\nCOPY setting setting DB 2");
     let new = Cluster::start(OPTIONS);
-    assert!(warnings(&new, &back_up(&old)).contains("changed standalone-databases"));
+    assert!(warnings(&new, &back_up(&old)).contains("standalone-databases is now"));
     assert_eq!(answering(&new.local), [0; 0]);
     old.stop();
     new.stop();

@@ -445,9 +445,7 @@ impl ClientState {
         let is_bulk = is_internal
             || matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
             || self.thread.is_restoring.get()
-            // No client can see in which order a closed database is filled.
-            || entry.context.is_bulk
-                && self.thread.router.settings.closed().to_reads.contains(entry.context.database);
+            || entry.context.is_bulk && self.connection.is_ordered_per_key();
         entry.order = match self.thread.config.options.pipeline_order {
             _ if is_bulk => Order::Bulk,
             PipelineOrder::Strict if !planted::is(Bug::StrictPipelineFansOut) => Order::Strict,

@@ -10,7 +10,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::BytesMut;
 use resp::{CommandDecoder, Decoded, Limits};
@@ -48,6 +48,7 @@ pub(super) async fn post(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     options: Result<Query<Options>, QueryRejection>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, HttpError> {
     let Query(Options { deadline_ms }) = options.map_err(|error| {
@@ -81,6 +82,8 @@ pub(super) async fn post(
     let (sender, replies) = oneshot::channel();
     let mut pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
     pipeline.caller = Some(caller);
+    pipeline.is_ordered_per_key =
+        headers.get_all("prefer").iter().any(|it| it == shard_api::ORDER_PER_KEY);
     let permits = [permit].into();
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permits })?;
     let replies = replies.await;

@@ -142,7 +142,7 @@ fn a_repeated_import_refills_an_empty_cluster_and_fails_if_the_keys_have_changed
         assert_eq!(import.json().await?["cluster_keys"], 3);
         assert_eq!(import.json().await?["already_finished"], true);
         run(&mut client, "INCR a").await?;
-        require_failure(&import, "imported before, but database 0 has other keys").await?;
+        require_failure(&import, "was written now: database 0 has other keys").await?;
         run(&mut client, "FLUSHDB; SELECT 1; FLUSHDB").await?;
         assert_eq!(import.json().await?["written"], 3);
         Ok(())

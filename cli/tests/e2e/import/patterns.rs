@@ -84,7 +84,7 @@ fn an_interrupted_import_closes_nothing_and_resumes_only_with_its_patterns() -> 
 
         // The database's applications now rely on this setting.
         run(&mut client, "CONFIG SET json-documents yes").await?;
-        require_failure(&only("b:*"), "database 0,1 has other keys").await?;
+        require_failure(&only("b:*"), "database 0,1 may be in use").await?;
         assert_eq!(only("b:*").arg("--db=0:2").json().await?["cluster_keys"], 1);
         client.require("CONFIG GET json-documents@0", "[json-documents@0 yes]").await?;
 

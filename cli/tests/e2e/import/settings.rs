@@ -63,7 +63,7 @@ fn a_difference_that_cannot_be_removed_fails_before_the_first_write() -> Result<
             |database: u8| import_of(&server).url(&cluster).arg(format!("--db=0:{database}"));
         require_failure(&import(1).arg("--check"), "--eviction 1=noeviction").await?;
         for (database, expected) in
-            [(0, "--discovery off"), (1, "--eviction 1=noeviction"), (2, "json-documents@2")]
+            [(0, "finalize its upgrade"), (1, "--eviction 1=noeviction"), (2, "json-documents@2")]
         {
             require_failure(&import(database), expected).await?;
             run(&mut client, &format!("SELECT {database}")).await?;

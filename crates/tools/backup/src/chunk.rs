@@ -66,32 +66,14 @@ pub(crate) fn encode(
 
 /// Appends the compressed RDB file to `file`, and returns its size before compression.
 fn compress(fragments: Vec<Bytes>, file: &mut Vec<u8>) -> io::Result<u64> {
-    let encoder = zstd::Encoder::new(file, COMPRESSION_LEVEL)?;
-    let mut writer = Writer::new(Counted { inner: encoder, bytes: 0 })?;
+    let mut n_bytes = Writer::new(Vec::new())?.finish()?.len();
+    let mut writer = Writer::new(zstd::Encoder::new(file, COMPRESSION_LEVEL)?)?;
     for fragment in fragments {
         writer.write_fragment(&fragment)?;
+        n_bytes += fragment.len();
     }
-    let Counted { inner: encoder, bytes } = writer.finish()?;
-    encoder.finish()?;
-    Ok(bytes)
-}
-
-/// Counts the bytes that are written through it.
-struct Counted<W> {
-    inner: W,
-    bytes: u64,
-}
-
-impl<W: io::Write> io::Write for Counted<W> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(data)?;
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
+    writer.finish()?.finish()?;
+    Ok(n_bytes as u64)
 }
 
 /// Checks a stored file completely against its entry in the manifest, and returns the RDB file.

@@ -58,25 +58,6 @@ pub enum Error {
     /// The request matches no backup, or is ambiguous.
     #[error("{0}")]
     Selection(String),
-    /// The state of the target cluster does not allow this restore.
-    #[error("{0}")]
-    Target(String),
-    /// After a restore, the contents of the cluster differ from the backup.
-    #[error(
-        "the cluster differs from the backup: it has {found} keys, and should have {expected} \
-         with the backup's values{remark}; if clients have written to it, restore with --id {id} \
-         and --only '*' to keep their writes, or --overwrite to replace them"
-    )]
-    Mismatch {
-        /// The ID of the backup, followed by any `--db` options.
-        id: String,
-        /// The number of keys in the backup, without those that were about to expire.
-        expected: u64,
-        /// The corresponding number in the cluster.
-        found: u64,
-        /// From [`bulk::Cluster::eviction_remark`].
-        remark: String,
-    },
     /// A restore has failed after it had closed databases.
     #[error(
         "{cause}; these databases stay closed to clients: {databases}; resume with `ringkv restore \
@@ -100,49 +81,6 @@ pub enum Error {
         id: String,
         /// The options that select keys.
         selection: String,
-    },
-    /// A selected value is larger than the cluster accepts.
-    #[error(
-        "key {key} has a value of {size} bytes, which is over the cluster's limit of {limit}; \
-         nothing was restored; raise --max-value-bytes or spec.maxValueBytes for the restore"
-    )]
-    ValueTooLarge {
-        /// The key, quoted.
-        key: String,
-        /// The size of its largest string or element, in bytes.
-        size: u64,
-        /// The limit, in bytes.
-        limit: u64,
-    },
-    /// The limit of a database that stays open would stop the restore.
-    #[error(
-        "database {database} has {free} bytes left under its limit, and the missing keys need \
-         about {needed}; nothing was restored; raise --max-database-bytes or \
-         spec.router.maxDatabaseBytes, or restore the whole database into an empty one"
-    )]
-    NoRoom {
-        /// The cluster's database.
-        database: u8,
-        /// The size of the selected keys that it lacks, in bytes.
-        needed: u64,
-        /// How much it may grow, in bytes.
-        free: u64,
-    },
-    /// A database that evicts keys lacks some that were just restored into it.
-    #[error(
-        "database {database} lacks {missing} of the {expected} keys that were restored from backup \
-         {id}, and evicts keys; raise its limit or the cluster's --eviction-bytes, or select fewer \
-         keys"
-    )]
-    KeysMissing {
-        /// The ID of the backup.
-        id: String,
-        /// The cluster's database.
-        database: u32,
-        /// The number of keys that it should have from the backup.
-        expected: u64,
-        /// How many of those do not exist.
-        missing: u64,
     },
     /// These databases of the cluster would get keys that were colocated, but are not colocated.
     #[error(

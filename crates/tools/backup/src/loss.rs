@@ -46,10 +46,6 @@ impl Gap {
     pub(crate) const fn is_recorded(&self) -> bool {
         self.before.losses.is_some() && self.after.losses.is_some()
     }
-
-    fn loss(&self, accepted: &AcceptedLoss) -> Loss {
-        Loss::new(accepted, &self.before, &self.after)
-    }
 }
 
 impl Loss {
@@ -122,7 +118,7 @@ pub(crate) fn place(gaps: &[Gap], states: &[Record]) -> Placed {
     for (index, (gap, fitting)) in claims.iter().enumerate() {
         let n_rivals = |end: usize| claims.iter().take(end).filter(|it| it.1 == *fitting).count();
         match fitting.get(n_rivals(index)).filter(|_| n_rivals(claims.len()) <= fitting.len()) {
-            Some(accepted) => placed.losses.push(gap.loss(accepted)),
+            Some(accepted) => placed.losses.push(Loss::new(accepted, &gap.before, &gap.after)),
             None => placed.undecided.push([gap.before.id, gap.after.id]),
         }
     }

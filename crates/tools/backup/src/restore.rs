@@ -1,51 +1,36 @@
-//! Shell. Restores a whole backup into an empty cluster, or selected keys into a live one.
+//! Shell. A backup as the source of a [`Load`]. A restore point is rebuilt into a backup first.
 
-mod adopt;
-mod check;
 mod choice;
-mod compare;
-mod fill;
-mod inventory;
-mod keys;
-mod prepare;
-mod target;
+mod settings;
 mod ttls;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::time::Duration;
 
-use bulk::{
-    Cluster, DatabaseMap, HashExpiries, Libraries, LibraryPolicy, MarkerState, OnConflict,
-    Progress, Snapshot, Write, Written,
+use bulk::load::{
+    Admission, Destination, Differences, Inventory, ItemBatch, Load, Plan, Records, Source, Survey,
 };
+use bulk::{Snapshot, Written};
 use bytes::Bytes;
 use rdb::{Item, Part, Reader};
-use shell::rng::{OsRng, Rng as _};
+use ring::DatabaseSet;
+use router_protocol::settings::NOTIFICATIONS;
 
-use self::adopt::Occupancy;
 pub use self::choice::{RestoreOptions, has_nothing_to_restore, require_no_backup, restore};
-use self::keys::{is_selected, renumber};
-use self::target::{Keys, Source, Target, closed_by_another};
 use crate::budget::Budget;
-use crate::catalog;
-use crate::chunk;
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath};
 use crate::lineage::stored;
 use crate::read::Backup;
 use crate::storage::Storage;
+use crate::{catalog, chunk};
 
-/// Parsed records are much larger than encoded ones, so a chunk is parsed in parts.
-const MAX_BATCH_WRITES: usize = 4_096;
-const MAX_BATCH_BYTES: u64 = 1 << 20;
 /// A request is larger than its records, and its buffer is copied as it grows.
 const MEMORY_PER_BATCH_BYTE: u64 = 4;
-/// A claimed cluster has no clients yet, so its barrier may take as long as the API allows.
-const MAX_PAUSE: Duration = Duration::from_millis(shard_api::MAX_PAUSE_MS);
 const MAX_PAUSE_IN_USE: Duration = Duration::from_millis(shard_api::DEFAULT_PAUSE_MS);
 
 /// The result of a restore.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Restored {
     /// The backup that was restored.
     pub id: BackupId,
@@ -53,28 +38,21 @@ pub struct Restored {
     pub keys: u64,
     /// What became of the keys that this run sent.
     pub written: Written,
+    /// The keys that the cluster already had, and that differ from the backup's.
+    pub differences: Differences,
     /// Whether another run had finished this restore.
     pub already_finished: bool,
     /// Whether the backup was rebuilt from a restore point.
     pub is_point: bool,
 }
 
-async fn observe_unless_merging(
-    cluster: &Cluster,
-    options: &RestoreOptions,
-) -> Result<Option<Target>, Error> {
-    if options.is_merge() { Ok(None) } else { observe(cluster, &options.databases).await.map(Some) }
-}
-
 /// With `omits_keys`, the backup has only the keys that the patterns name.
-async fn load(
-    cluster: &Cluster,
+async fn run(
+    load: &Load<'_>,
     storage: &Storage,
     path: &BackupPath,
     omits_keys: bool,
-    target: Option<Target>,
     options: &RestoreOptions,
-    progress: &Progress,
 ) -> Result<Restored, Error> {
     let mut backup = Backup::open(storage, path, options.key.as_ref()).await?;
     if let Some(name) = &options.shard {
@@ -82,199 +60,225 @@ async fn load(
     }
     catalog::check_files(storage, &backup.manifest).await?;
     if backup.manifest.during_import {
-        progress.warn(Snapshot::IMPORT_WARNING);
+        load.progress.warn(Snapshot::IMPORT_WARNING);
     }
-    let age_ms = cluster.now_ms().await?.saturating_sub(path.id.unix_ms());
-    let run = Run {
-        cluster,
+    let age_ms = load.cluster.now_ms().await?.saturating_sub(path.id.unix_ms());
+    let mut source = Selected {
+        load,
         backup,
         options,
-        progress,
         requests: Budget::new(),
-        written: Cell::default(),
-        libraries: RefCell::default(),
-        has_libraries: Cell::new(false),
-        hash_expiries: RefCell::default(),
-        has_left_out_keys: Cell::new(omits_keys || options.shard.is_some()),
         expiry_delay_ms: if options.resume_ttls { age_ms } else { 0 },
-        nonce: OsRng.next_u64(),
+        inventory: Inventory::default(),
+        has_all_keys: !omits_keys && options.shard.is_none(),
     };
-    match target {
-        Some(target) => Box::pin(run.fill(&target)).await,
-        None => Box::pin(run.merge()).await,
-    }
-}
-
-/// Reads where the cluster has keys, and the marker that it had meanwhile.
-async fn observe(cluster: &Cluster, databases: &DatabaseMap) -> Result<Target, Error> {
-    loop {
-        let marker = cluster.marker().await?;
-        let keys = if !cluster.are_empty(databases.targets()).await? {
-            Keys::InTargetDatabases
-        } else if databases.is_all() || cluster.is_empty().await? {
-            Keys::Nowhere
-        } else {
-            Keys::InOtherDatabases
-        };
-        let closures = cluster.closures().await?;
-        if cluster.marker().await? == marker {
-            return Ok(Target { keys, marker, closures });
+    let mut already_finished = load.admission == Admission::AlreadyFinished;
+    match Box::pin(load.run(&mut source)).await {
+        Ok(()) => {}
+        Err(Error::Cluster(bulk::Error::Load(_))) if load.is_overtaken().await? => {
+            Box::pin(load.confirm(&mut source)).await?;
+            already_finished = true;
         }
+        Err(cause) => return Err(explain(cause, load).await),
     }
+    let (keys, written, differences) = (source.inventory.keys, load.written(), load.differences());
+    Ok(Restored { id: path.id, keys, written, differences, already_finished, is_point: false })
 }
 
-struct Run<'a> {
-    cluster: &'a Cluster,
+/// Adds to an error how to go on, if databases stay closed.
+async fn explain(cause: Error, load: &Load<'_>) -> Error {
+    let databases = match cause {
+        Error::NotColocated(_) => DatabaseSet::EMPTY,
+        // Asking would take as long again.
+        Error::Cluster(bulk::Error::Unavailable { .. }) => load.held(),
+        _ => load.closed().await.unwrap_or_default(),
+    };
+    if databases.is_empty() {
+        return cause;
+    }
+    Error::Unfinished { cause: Box::new(cause), id: load.origin().name.clone(), databases }
+}
+
+/// Colocates these databases of the cluster, unless the options spread them.
+/// Fails if the cluster cannot do that by itself, as on Kubernetes, or if they have keys.
+async fn colocate(
+    load: &Load<'_>,
+    wanted: DatabaseSet,
+    options: &RestoreOptions,
+) -> Result<(), Error> {
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let now = stored::identify(load.cluster, load.max_pause()).await?;
+    let missing = wanted - now.colocated_databases.unwrap_or_default();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    if !options.require_colocation {
+        load.progress.warn(format!("--spread: database {missing} is no longer colocated"));
+    } else if load.cluster.are_empty(missing).await? && load.cluster.colocate(missing).await {
+        load.progress.warn(format!("colocated database {missing}, as in the backup"));
+    } else {
+        return Err(Error::NotColocated(missing));
+    }
+    Ok(())
+}
+
+/// The part of a backup that the options select.
+struct Selected<'a> {
+    load: &'a Load<'a>,
     backup: Backup<'a>,
     options: &'a RestoreOptions,
-    progress: &'a Progress,
     /// The memory for requests, which are copies of parts of the chunks.
     requests: Budget,
-    written: Cell<Written>,
-    /// The selected libraries, which are loaded before the keys.
-    libraries: RefCell<Libraries>,
-    has_libraries: Cell<bool>,
-    hash_expiries: RefCell<HashExpiries>,
-    /// Whether a key in a selected database has matched no pattern, or may be on another shard.
-    has_left_out_keys: Cell<bool>,
     expiry_delay_ms: u64,
-    /// Separates the parts of this run from those that other runs have staged.
-    nonce: u64,
+    /// Empty until the survey.
+    inventory: Inventory,
+    /// False if a key in a selected database matches no pattern, or may be on another shard.
+    has_all_keys: bool,
 }
 
-impl Run<'_> {
-    const fn source(&self) -> Source<'_> {
-        Source { id: self.backup.manifest.path.id, databases: &self.options.databases }
-    }
-
-    /// Writes keys into databases that may be in use.
-    async fn merge(&self) -> Result<Restored, Error> {
-        let inventory = Box::pin(self.take_inventory()).await?;
-        let closures = self.cluster.closures().await?;
-        let own = closures.of(self.source().closure());
-        let foreign = (closures.matching(|_| true) - own) & inventory.databases();
-        if !foreign.is_empty() {
-            return Err(Error::Target(closed_by_another(foreign)));
-        }
-        let is_vacant = self.cluster.is_empty().await?;
-        let occupancy = if is_vacant { Occupancy::Vacant } else { Occupancy::InUse };
-        let settings = Box::pin(self.prepare(&inventory, occupancy, MAX_PAUSE_IN_USE)).await?;
-        self.read("restoring", &async |batch: &[Write]| self.write(batch).await).await?;
-        self.adopt_after_keys(&settings).await?;
-        self.check_presence().await?;
-        // This also completes an unfinished restore, after which the cluster is backed up again.
-        if !self.has_left_out_keys.get() {
-            if self.options.databases.is_all() || self.has_marker(MarkerState::Running).await? {
-                self.finish().await?;
+impl Selected<'_> {
+    /// Gives a selected item its database and its TTL in the cluster.
+    fn select(&self, item: Item, has_all_keys: &Cell<bool>) -> Result<Option<Item>, bulk::Error> {
+        let Some(mut item) = self.options.load.databases.renumber(item) else { return Ok(None) };
+        let only = &self.load.options.only;
+        let is_selected = match &item {
+            Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
+                let is_selected = only.matches(&entry.key)?;
+                has_all_keys.update(|has_all| has_all && is_selected);
+                is_selected
             }
-            self.cluster.reopen(own).await?;
-        }
-        if self.options.shard.is_some()
-            && self.options.only.is_empty()
-            && self.options.databases.is_all()
-            && let Some(lineage) = &self.backup.manifest.lineage
-        {
-            let path = &self.backup.manifest.path;
-            Box::pin(stored::record_shard_restore(self.cluster, path, lineage, MAX_PAUSE_IN_USE))
-                .await?;
-        }
-        Ok(self.result())
+            Item::Library(_) => only.is_all() || self.options.load.replace_libraries,
+            Item::Script(_) | Item::Skipped(_) => only.is_all(),
+        };
+        ttls::postpone(&mut item, self.expiry_delay_ms);
+        Ok(is_selected.then_some(item))
     }
+}
 
-    fn result(&self) -> Restored {
-        let written = self.written.get();
-        let keys = written.written + written.skipped_existing + written.expired;
-        Restored { id: self.source().id, keys, written, already_finished: false, is_point: false }
-    }
+impl Records for Selected<'_> {
+    type Error = Error;
+    /// Whether the patterns match all keys of the selected databases.
+    type Report = bool;
 
-    async fn load_libraries(&self) -> Result<(), Error> {
-        let is_partial = !self.options.databases.is_all();
-        let replaces = self.options.replace_libraries || self.options.overwrite && !is_partial;
-        let policy = LibraryPolicy { replaces, is_partial };
-        self.libraries.take().load(self.cluster, policy, self.progress).await?;
-        Ok(())
-    }
-
-    /// Records where the cluster's data comes from, and ends the claim. Returns whether it had one.
-    async fn finish(&self) -> Result<bool, Error> {
-        stored::record_restore(self.cluster, self.source().id).await?;
-        let running = self.source().marker(MarkerState::Running);
-        let finished = self.source().marker(MarkerState::Finished);
-        Ok(self.cluster.set_marker(Some(&running), &finished).await?)
-    }
-
-    async fn has_marker(&self, state: MarkerState) -> Result<bool, Error> {
-        Ok(self.cluster.marker().await? == Some(self.source().marker(state)))
-    }
-
-    /// Passes the selected contents of the whole backup to `consume`.
     async fn read(
         &self,
         phase: &'static str,
-        consume: &impl AsyncFn(&[Write]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let read = async |rdb, ()| self.for_each_batch(rdb, consume).await;
-        Box::pin(self.backup.for_each_chunk(phase, self.progress, |(), _| {}, (), read)).await
-    }
-
-    /// Divides the selected contents of an RDB file that has been checked into batches of writes.
-    async fn for_each_batch(
-        &self,
-        rdb: Bytes,
-        consume: &impl AsyncFn(&[Write]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let consume = async |batch: &[Write], bytes: u64| {
-            let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * bytes).await?;
-            consume(batch).await
+        consume: &impl AsyncFn(Vec<Item>) -> Result<(), bulk::Error>,
+    ) -> Result<bool, Error> {
+        let consume = async |ItemBatch { items, n_bytes }| {
+            let _reservation = self.requests.reserve(MEMORY_PER_BATCH_BYTE * n_bytes).await?;
+            Ok::<_, Error>(consume(items).await?)
         };
-        let mut reader = Reader::from_bytes(rdb, chunk::LIMITS);
-        let patterns = bulk::KeyPatterns::new(self.options.only.iter().cloned());
-        let now_ms = self.cluster.now_ms().await?;
-        let overwrites = self.options.overwrite;
-        let (mut batch, mut batch_start) = (Vec::new(), 0);
-        while let Some(item) = reader.next() {
-            let mut item = item.map_err(|error| Error::Internal(error.to_string()))?;
-            ttls::postpone(&mut item, self.expiry_delay_ms);
-            let end_ms = self.hash_expiries.borrow_mut().mark_if_expired(&mut item, now_ms);
-            batch.extend(match renumber(item, &self.options.databases) {
-                None => None,
-                Some(Item::Entry(entry) | Item::Part(Part { entry, .. }))
-                    if !is_selected(&patterns, &entry.key)? =>
-                {
-                    self.has_left_out_keys.set(true);
-                    None
+        let has_all_keys = Cell::new(true);
+        let read = async |rdb: Bytes, ()| {
+            let mut reader = Reader::from_bytes(rdb, chunk::LIMITS);
+            let mut batch = ItemBatch::default();
+            loop {
+                let start = Reader::position(&reader);
+                let item = match reader.next() {
+                    None => return consume(batch).await,
+                    Some(Ok(Item::Skipped(it))) => return Err(Error::Internal(it.to_string())),
+                    Some(item) => item.map_err(|error| Error::Internal(error.to_string()))?,
+                };
+                let item = self.select(item, &has_all_keys)?;
+                if let Some(full) = batch.push(item, Reader::position(&reader) - start) {
+                    consume(full).await?;
                 }
-                Some(Item::Entry(entry)) if overwrites => Some(Write::Reset(entry)),
-                Some(Item::Entry(entry)) => Some(Write::Insert(entry)),
-                Some(Item::Part(part)) => {
-                    let on_conflict =
-                        if overwrites { OnConflict::Reset { end_ms } } else { OnConflict::Keep };
-                    Some(Write::Part { part, nonce: self.nonce, on_conflict })
-                }
-                Some(Item::Script(source)) => patterns.is_all().then_some(Write::Script(source)),
-                Some(Item::Library(source)) => {
-                    if patterns.is_all() || self.options.replace_libraries {
-                        self.libraries.borrow_mut().add(&source)?;
-                        self.has_libraries.set(true);
-                    }
-                    None
-                }
-                Some(Item::Skipped(skipped)) => return Err(Error::Internal(skipped.to_string())),
-            });
-            let position = Reader::position(&reader);
-            if batch.len() == MAX_BATCH_WRITES || position - batch_start >= MAX_BATCH_BYTES {
-                consume(&batch, position - batch_start).await?;
-                batch.clear();
-                batch_start = position;
             }
-        }
-        consume(&batch, Reader::position(&reader) - batch_start).await
+        };
+        Box::pin(self.backup.for_each_chunk(phase, self.load.progress, |(), _| {}, (), read))
+            .await?;
+        Ok(has_all_keys.get())
+    }
+}
+
+impl Source for Selected<'_> {
+    type Error = Error;
+
+    fn databases(&self) -> DatabaseSet {
+        let counts = &self.backup.manifest.database_keys;
+        let sources = DatabaseSet::ALL.iter().filter(|it| counts.get(usize::from(*it)) != Some(&0));
+        self.options.load.databases.targets_of(sources.collect())
     }
 
-    async fn write(&self, batch: &[Write]) -> Result<(), Error> {
-        let mut written = self.cluster.write(batch).await?;
-        written += self.written.get();
-        self.written.set(written);
+    async fn survey(&mut self, load: &Load<'_>) -> Result<Survey, Error> {
+        let options = self.options;
+        let start_ms = if options.is_merge() { None } else { Some(load.cluster.now_ms().await?) };
+        let (mut inventory, has_all_keys) = self.inventory(start_ms).await?;
+        let (databases, libraries) =
+            (inventory.databases(), std::mem::take(&mut inventory.libraries));
+        let shard = options.shard.iter().map(|name| format!("--shard {name}"));
+        let words = [load.options.only.to_string()].into_iter().chain(shard);
+        let words = words.chain([load.options.databases.to_string()]).filter(|it| !it.is_empty());
+        let selection = Vec::from_iter(words).join(" ");
+        // With --db, libraries are only a side effect.
+        let wants_libraries = load.options.replace_libraries || load.options.databases.is_all();
+        let has_libraries = wants_libraries && !libraries.sources().is_empty();
+        if databases.is_empty() && !selection.is_empty() && !has_libraries {
+            let id = self.backup.manifest.path.id.to_string();
+            return Err(Error::NothingSelected { id, selection });
+        }
+        (self.inventory, self.has_all_keys) = (inventory, self.has_all_keys && has_all_keys);
+        Ok(Survey { databases, libraries, has_all_keys: self.has_all_keys })
+    }
+
+    async fn prepare(&mut self, load: &Load<'_>, cluster: &Destination) -> Result<Plan, Error> {
+        let (manifest, options, filled) =
+            (&self.backup.manifest, self.options, self.inventory.databases());
+        Box::pin(load.check_capacity(self, &self.inventory)).await?;
+        let colocated = load.options.databases.targets_of(manifest.colocated_databases);
+        colocate(load, if options.is_merge() { colocated & filled } else { colocated }, options)
+            .await?;
+        let databases = &load.options.databases;
+        let mut unused =
+            cluster.standalone() - manifest.standalone_databases(cluster.standalone(), databases);
+        if !cluster.is_vacant() {
+            let has_all_keys = options.shard.is_none() && options.has_all_names();
+            unused = if has_all_keys {
+                load.cluster.empty_among(unused).await?
+            } else {
+                DatabaseSet::EMPTY
+            };
+        }
+        let values = manifest.settings.clone().unwrap_or_default().into_values();
+        let mut wanted = settings::values(&values, databases, filled, cluster);
+        wanted.extend(settings::answers(manifest, databases, &self.inventory, unused, cluster));
+        let mut plan = cluster.plan(&wanted);
+        if manifest.settings.is_none() && cluster.is_vacant() {
+            plan.warnings.push(format!(
+                "this backup does not record its cluster's settings; if applications need keyspace \
+                 notifications, run CONFIG SET {} FLAGS, and if that cluster had --discovery off, \
+                 list all databases in standalone-databases",
+                NOTIFICATIONS.name
+            ));
+        }
+        Ok(plan)
+    }
+
+    async fn copy(&mut self, load: &Load<'_>) -> Result<(), Error> {
+        Box::pin(self.backup.load_users(load.cluster, self.options, load.progress)).await?;
+        load.copy_records(self, "restoring").await.map(drop)
+    }
+
+    async fn compare(&mut self, load: &Load<'_>) -> Result<Option<String>, Error> {
+        Ok(load.compare_records(self, &self.inventory).await?.1)
+    }
+
+    /// Records where the cluster's data comes from.
+    async fn record(&mut self, load: &Load<'_>) -> Result<(), Error> {
+        let (manifest, options) = (&self.backup.manifest, self.options);
+        if self.has_all_keys && (load.options.databases.is_all() || load.has_marker()) {
+            stored::record_restore(load.cluster, manifest.path.id).await?;
+        }
+        if options.shard.is_some()
+            && !load.options.is_partial()
+            && let Some(lineage) = &manifest.lineage
+        {
+            stored::record_shard_restore(load.cluster, &manifest.path, lineage, load.max_pause())
+                .await?;
+        }
         Ok(())
     }
 }

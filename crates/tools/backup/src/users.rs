@@ -41,8 +41,9 @@ impl Backup<'_> {
         options: &RestoreOptions,
         progress: &Progress,
     ) -> Result<(), Error> {
-        let is_merge = options.overwrite && options.shard.is_none() || !options.only.is_empty();
-        let is_whole = options.databases.is_all() && !is_merge;
+        let is_merge =
+            options.load.overwrite && options.shard.is_none() || !options.load.only.is_all();
+        let is_whole = options.load.databases.is_all() && !is_merge;
         let policy = if is_whole { UserPolicy::Recover } else { UserPolicy::Report };
         let (record, id) = (self.users()?, self.manifest.path.id.to_string());
         cluster.load_users(&Vec::from_iter(record.users.iter()), &id, policy, progress).await?;
@@ -89,9 +90,11 @@ pub async fn restore_users(
             record.users.count()
         )));
     }
-    let policy = if options.overwrite { UserPolicy::Replace } else { UserPolicy::Add };
+    let policy = if options.load.overwrite { UserPolicy::Replace } else { UserPolicy::Add };
     if !cluster.load_users(&users, &id.to_string(), policy, progress).await? {
-        return Err(Error::Target("some users were not restored; the warnings say why".to_owned()));
+        return Err(Error::Selection(
+            "some users were not restored; the warnings say why".to_owned(),
+        ));
     }
     Ok((id, users.into_iter().map(|(name, _)| name.to_owned()).collect()))
 }

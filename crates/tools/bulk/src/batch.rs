@@ -89,8 +89,8 @@ pub enum Write {
 pub struct Written {
     /// Keys that were inserted, replaced or deleted.
     pub written: u64,
-    /// Inserts that found their key. After a retry, this includes keys that the earlier attempt
-    /// inserted.
+    /// Inserts that found their key. If [`Cluster::write`](crate::Cluster::write) has repeated a
+    /// request, this includes keys that the earlier attempt inserted.
     pub skipped_existing: u64,
     /// Entries that had already expired.
     pub expired: u64,

@@ -4,6 +4,7 @@ use resp::{Command, Value};
 use ring::DatabaseSet;
 use router_protocol::settings::{CLOSED, Closure, Target};
 
+use crate::load::LoadError;
 use crate::{Cluster, Error, MarkerState, Operation};
 
 /// The closed databases of a cluster, each with its closure.
@@ -45,7 +46,7 @@ impl Cluster {
     /// If those are open and have keys, they stay open.
     ///
     /// # Errors
-    /// [`Error::Occupied`] if any other has keys, or gets one before it is closed.
+    /// [`LoadError::Occupied`] if any other has keys, or gets one before it is closed.
     pub async fn close(
         &self,
         databases: DatabaseSet,
@@ -57,7 +58,7 @@ impl Cluster {
         let empty = self.empty_among(databases - own).await?;
         let occupied = databases - own - empty - written;
         if !occupied.is_empty() {
-            return Err(Error::Occupied(occupied));
+            return Err(LoadError::Occupied(occupied).into());
         }
         let changing = (own | empty) - closures.matching(|it| it == closure);
         if changing.is_empty() || !self.set_setting(target(changing), closure.value()).await? {
@@ -69,7 +70,7 @@ impl Cluster {
             return Ok(own | empty);
         }
         self.reopen(empty).await?;
-        Err(Error::Occupied(occupied))
+        Err(LoadError::Occupied(occupied).into())
     }
 
     /// Opens databases to clients.

@@ -104,7 +104,8 @@ impl Cluster {
     pub fn new(base_url: String, client: HttpClient) -> Self {
         let shared = Shared {
             url: base_url,
-            client,
+            // The keys of a bulk request need no order, and so can share their commits.
+            client: client.with_preference(shard_api::ORDER_PER_KEY),
             has_answered: AtomicBool::new(false),
             clock: Mutex::new(None),
             unknown_outcomes: AtomicU64::new(0),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use rdb::{Item, Part};
 use resp::redis::DATABASES;
 use ring::DatabaseSet;
 
@@ -95,10 +96,17 @@ impl DatabaseMap {
         (0..DATABASES).filter(|target| self.source((*target).into()).is_some()).collect()
     }
 
-    /// The part of this map that leads to `targets`, at least one of which it must have.
-    #[must_use]
-    pub fn with_targets(&self, targets: DatabaseSet) -> Self {
-        Self(targets.iter().filter_map(|it| Some((self.source(it.into())?, it))).collect())
+    /// The cluster's databases for those of the `sources` that are selected.
+    pub fn targets_of(&self, sources: DatabaseSet) -> DatabaseSet {
+        sources.iter().filter_map(|it| u8::try_from(self.target(it.into())?).ok()).collect()
+    }
+
+    /// Moves a key to its target database. Returns `None` if its database is not selected.
+    pub fn renumber(&self, mut item: Item) -> Option<Item> {
+        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
+            entry.database = self.target(entry.database)?;
+        }
+        Some(item)
     }
 
     /// The sources that were named, in ascending order, each with its target.

@@ -27,47 +27,30 @@ pub enum Error {
     )]
     LibrariesTooLarge,
     /// The cluster rejects a function library.
-    #[error("cannot load the function library {header}: {reason}")]
+    #[error("cannot load the function library {name}: {reason}")]
     LibraryRefused {
-        /// The first line of its source, quoted.
-        header: String,
+        /// Its name, quoted.
+        name: String,
         /// The cluster's error reply.
         reason: String,
     },
     /// The cluster uses the name of a function library, or that of one of its functions.
     #[error(
-        "cannot load the function library {header}: {reason}; --replace-libraries replaces a \
+        "cannot load the function library {name}: {reason}; --replace-libraries replaces a \
          library of the same name, and FUNCTION DELETE removes another"
     )]
     LibraryConflict {
-        /// The first line of its source, quoted.
-        header: String,
+        /// Its name, quoted.
+        name: String,
         /// The cluster's error reply.
         reason: String,
     },
-    /// The cluster refuses a setting on which the copied keys may depend.
-    #[error(
-        "the keys may depend on {target} '{text}', which the cluster refuses to set; finalize its \
-         upgrade, or change the setting for all databases with CONFIG SET"
-    )]
-    SettingRefused {
-        /// The setting and its databases, as CONFIG SET names them.
-        target: String,
-        /// The source's value.
-        text: String,
-    },
-    /// The copied keys may depend on a setting, and the cluster's own keys on its present value.
-    #[error(
-        "the keys may depend on {target} '{text}', but the cluster is in use with another value; \
-         choose an empty database with --db, or run CONFIG SET {target} '{text}', unless an \
-         application probes for it, as Dapr does for JSON"
-    )]
-    SettingInUse {
-        /// The setting and its databases, as CONFIG SET names them.
-        target: String,
-        /// The source's value.
-        text: String,
-    },
+    /// A restore or an import was refused, or has not reached its goal.
+    #[error(transparent)]
+    Load(#[from] crate::load::LoadError),
+    /// A pattern is too expensive for one of the keys.
+    #[error(transparent)]
+    SlowPattern(#[from] crate::SlowPattern),
     /// The password is missing or wrong.
     #[error(
         "{url}: password missing or wrong; pass the cluster's password with --password-file, or a \
@@ -140,12 +123,6 @@ pub enum Error {
          condition Restored is true"
     )]
     Restoring,
-    /// Databases that a restore or an import has found empty have got keys since.
-    #[error(
-        "a client has just written to database {0}, which must be empty; stop its clients, remove \
-         their keys with FLUSHDB and try again, or choose another database with --db"
-    )]
-    Occupied(ring::DatabaseSet),
     /// The cluster refused to write a key, for example because a disk is full.
     #[error("cannot write key {} in database {database}: {reason}", escape_key(.key))]
     WriteRefused {

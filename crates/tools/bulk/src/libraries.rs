@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, error_text};
 use crate::{Error, Progress, escape_key};
 
 /// The sources of some function libraries.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Libraries {
     sources: BTreeSet<Bytes>,
     n_bytes: usize,
@@ -21,7 +21,7 @@ pub struct Libraries {
 pub struct LibraryPolicy {
     /// Whether a library replaces one with the same name.
     pub replaces: bool,
-    /// Whether only some databases are copied, so that the user may not expect a new library.
+    /// Whether only some databases or keys are copied, so that the user may not expect a new library.
     pub is_partial: bool,
 }
 
@@ -62,26 +62,29 @@ impl Libraries {
             missing.iter().find(|it| !policy.replaces && taken.contains(&name(it)))
         {
             let reason = "the cluster has another library of that name".to_owned();
-            return Err(Error::LibraryConflict { header: header(source), reason });
+            return Err(Error::LibraryConflict { name: name(source), reason });
         }
         let refusal = load_all(cluster, &missing, policy.replaces).await?;
         // The reply to a repeated request does not show whether the first attempt took effect.
         let after = cluster.libraries().await?;
         if let Some(reason) = refusal.filter(|_| !missing.is_subset(&after)) {
-            let header = Vec::from_iter(missing.iter().map(|it| header(it))).join(" or ");
+            let name = Vec::from_iter(missing.iter().map(|it| name(it))).join(" or ");
             return Err(match ErrorKind::of(&reason) {
-                ErrorKind::KeyExists => Error::LibraryConflict { header, reason },
-                _ => Error::LibraryRefused { header, reason },
+                ErrorKind::KeyExists => Error::LibraryConflict { name, reason },
+                _ => Error::LibraryRefused { name, reason },
             });
         }
         let loaded = &missing & &after;
         // A client may have changed or deleted others meanwhile.
         let names: BTreeSet<_> = loaded.iter().map(|it| name(it)).collect();
-        for header in before.iter().filter(|it| names.contains(&name(it))).map(|it| header(it)) {
-            progress.warn(format!("replaced the cluster's function library {header}"));
+        for name in before.iter().map(|it| name(it)).filter(|name| names.contains(name)) {
+            progress.warn(format!("replaced the cluster's function library {name}"));
         }
-        for header in loaded.iter().filter(|_| policy.is_partial).map(|it| header(it)) {
-            progress.warn(format!("loaded the function library {header}, for all databases"));
+        for name in names.iter().filter(|_| policy.is_partial) {
+            progress.warn(format!(
+                "loaded the function library {name}, because libraries belong to no database or \
+                 key; FUNCTION DELETE removes it"
+            ));
         }
         Ok(loaded)
     }
@@ -115,19 +118,15 @@ async fn load_all(
     Ok(replies.iter().find_map(error_text).map(|it| String::from_utf8_lossy(it).into_owned()))
 }
 
-fn name(source: &[u8]) -> Option<String> {
+/// The name of a library, quoted.
+fn name(source: &[u8]) -> String {
     let mut words = source.split(u8::is_ascii_whitespace).map(String::from_utf8_lossy);
-    words.find_map(|word| {
+    let name = words.find_map(|word| {
         let word = word.replace(['"', '\''], "");
         let (key, value) = word.split_once('=')?;
         key.eq_ignore_ascii_case("name").then(|| value.to_owned())
-    })
-}
-
-/// Quotes the first line of a library, which has its name.
-fn header(source: &[u8]) -> String {
-    let line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    escape_key(line.trim_ascii())
+    });
+    escape_key(name.unwrap_or_default().as_bytes())
 }
 
 #[cfg(test)]

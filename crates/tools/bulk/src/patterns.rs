@@ -64,6 +64,11 @@ impl KeyPatterns {
         common.filter(|prefix| !prefix.is_empty()).map(Self::for_prefix)
     }
 
+    /// The patterns, in ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter()
+    }
+
     /// Each pattern by itself.
     pub fn each(&self) -> impl Iterator<Item = Self> {
         self.0.iter().map(|pattern| Self::new([pattern.clone()]))

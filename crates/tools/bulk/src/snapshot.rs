@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use http::{Method, Response};
-use rdb::{Entry, Item, Limits, Reader};
-use resp::redis::DATABASES;
-use ring::{DatabaseSet, Point};
+use rdb::{Item, Limits, Reader};
+use ring::Point;
 use shard_api::{
     ClusterSnapshot, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
     SNAPSHOT_KEEP_ALIVE_INTERVAL, SnapshotRequest,
@@ -21,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, Failed};
 use crate::marker::{check_no_restore, is_during_import};
-use crate::{Digest, Error, Progress};
+use crate::{Error, Progress};
 
 /// A barrier pauses clients even if it fails, so it is retried less often than other requests.
 const BARRIER_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
@@ -292,35 +291,6 @@ impl Snapshot {
             }
         }
         sections
-    }
-
-    /// Computes the digest of all keys. See [`Digest::new`] for `start_ms`.
-    pub async fn digest(&self, start_ms: u64, progress: &Progress) -> Result<Digest, Error> {
-        self.digest_of((0..DATABASES).collect(), start_ms, progress).await
-    }
-
-    /// Like [`Self::digest`], but only of the keys in these databases.
-    pub async fn digest_of(
-        &self,
-        databases: DatabaseSet,
-        start_ms: u64,
-        progress: &Progress,
-    ) -> Result<Digest, Error> {
-        let is_selected =
-            |entry: &Entry| u8::try_from(entry.database).is_ok_and(|it| databases.contains(it));
-        let mut digest = Digest::new(start_ms);
-        let mut pages = self.pages("comparing", progress);
-        while let Some(page) = pages.try_next().await? {
-            for item in page.items() {
-                match item? {
-                    Item::Entry(entry) if is_selected(&entry) => digest.add(&entry),
-                    Item::Part(part) if is_selected(&part.entry) => digest.add_part(&part),
-                    Item::Entry(_) | Item::Part(_) | Item::Script(_) | Item::Library(_) => {}
-                    Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
-                }
-            }
-        }
-        Ok(digest)
     }
 
     /// Ends the snapshot, and waits briefly for the cluster to confirm that.

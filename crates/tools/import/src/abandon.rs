@@ -1,9 +1,9 @@
 //! Shell. Ends an import that cannot be completed, and opens its databases with their keys.
 
+use bulk::load::{Admission, Kind};
 use bulk::{Cluster, Marker, MarkerState, Operation, Progress};
 
-use crate::admission::Kind;
-use crate::claim::{Claim, reopen};
+use crate::claim::Claim;
 use crate::error::Error;
 use crate::options::Options;
 
@@ -16,18 +16,20 @@ pub async fn abandon(cluster: &Cluster, progress: &Progress) -> Result<String, E
         |it: &Marker| it.operation == Operation::Import && it.state != MarkerState::Finished;
     let Some(marker) = cluster.marker().await?.filter(is_unfinished) else {
         // An importer may have been killed between finishing and opening.
-        reopen(cluster).await?;
+        cluster.reopen_imported().await?;
         return Err(Error::NothingToAbandon);
     };
     // Like the import of a file, this changes no key, so it does not matter who wrote them.
-    let claim =
-        Claim::acquire(cluster, &marker.source, Kind::File, &Options::default(), progress).await?;
-    let claim = claim.ok_or(Error::NothingToAbandon)?;
+    let options = Options::default();
+    let claim = Claim::acquire(cluster, &marker.source, Kind::File, &options, progress).await?;
+    if claim.load.admission != Admission::Resume {
+        return Err(Error::NothingToAbandon);
+    }
     // Under another name, a repetition is not told that the import has succeeded.
     let source = format!("{} (abandoned)", marker.source);
     let ended = Marker { source, state: MarkerState::Finished, ..marker };
     let end = async {
-        reopen(cluster).await?;
+        cluster.reopen_imported().await?;
         Ok(cluster.set_marker(Some(&marker), &ended).await?)
     };
     let has_ended = claim.hold(Box::pin(end)).await?;

@@ -1,11 +1,11 @@
-//! Shell. Gives the cluster the behavior of a source, or finds out that it cannot (ADR 25).
+//! Shell. Compares the behavior of a source with that of a cluster (ADR 25).
 
-use bulk::{Cluster, Progress};
+use bulk::load::{Destination, Plan};
+use bulk::{Cluster, Libraries, Progress};
 use ring::DatabaseSet;
-use router_protocol::settings::STANDALONE;
 
-use crate::behavior::{Behavior, Destination, Plan};
-use crate::error::{Conflict, Error};
+use crate::behavior::{Behavior, Configuration};
+use crate::error::Error;
 use crate::libraries::require_no_conflict;
 use crate::options::Options;
 use crate::survey::Survey;
@@ -13,58 +13,47 @@ use crate::survey::Survey;
 /// What a source brings besides its keys.
 pub(crate) struct Adoption<'a> {
     pub(crate) behavior: Behavior,
-    pub(crate) libraries: &'a bulk::Libraries,
+    pub(crate) libraries: &'a Libraries,
     pub(crate) options: &'a Options,
-    pub(crate) progress: &'a Progress,
 }
 
 impl Adoption<'_> {
-    /// Warns and fails as an import into `cluster`, or else into a new one, would. Changes nothing.
-    pub(crate) async fn check(&self, cluster: Option<&Cluster>) -> Result<Plan, Error> {
-        let destination = match cluster {
-            Some(cluster) => {
-                let replaces = self.options.library_policy().replaces;
-                require_no_conflict(self.libraries, cluster, replaces).await?;
-                let mut shared = DatabaseSet::EMPTY;
-                if !self.options.only.is_all() {
-                    let selected = self.behavior.selected;
-                    shared = selected - cluster.empty_among(selected).await?;
-                }
-                Destination {
-                    shared,
-                    users: cluster.call(0, resp::Command::new(&["ACL", "LIST"])).await.ok(),
-                    values: cluster.settings().await?,
-                    answering: cluster.answering_cluster(DatabaseSet::ALL).await?,
-                    evictions: cluster.evictions(self.behavior.used).await,
-                    is_empty: cluster.is_empty().await?,
-                }
-            }
-            None => Destination::new_cluster(),
+    /// Compares the source with a cluster that has these `settings`. Also returns the value of
+    /// `--eviction` that the cluster lacks, if any. Changes nothing.
+    pub(crate) async fn plan(
+        &self,
+        cluster: &Cluster,
+        settings: &Destination,
+    ) -> Result<(Plan, Option<String>), Error> {
+        let replaces = self.options.load.library_policy().replaces;
+        require_no_conflict(self.libraries, cluster, replaces).await?;
+        // The routers' option may override the setting.
+        let answering = cluster.answering_cluster(DatabaseSet::ALL).await?;
+        let configuration = Configuration {
+            evictions: cluster.evictions(self.behavior.used).await,
+            users: cluster.call(0, resp::Command::new(&["ACL", "LIST"])).await.ok(),
         };
-        let plan = self.behavior.plan(&destination, self.options.keep_settings)?;
-        plan.warnings.iter().for_each(|warning| self.progress.warn(warning));
-        Ok(plan)
+        Ok(self.behavior.plan(&Destination { answering, ..settings.clone() }, &configuration))
     }
 
-    /// Like [`Self::check`], but returns the plan of a check, which still lacks the keys.
-    pub(crate) async fn survey(&self, cluster: Option<&Cluster>) -> Result<Survey, Error> {
-        Ok(self.behavior.survey(self.check(cluster).await?))
-    }
-
-    /// Changes the cluster's settings. This must precede the first write.
-    pub(crate) async fn adopt(&self, cluster: &Cluster) -> Result<(), Error> {
-        for (target, value) in self.check(Some(cluster)).await?.changes {
-            let text = (target.setting.format)(value);
-            if !cluster.set_setting(target, value).await? {
-                return Err(Error::Settings(match *target.setting == STANDALONE {
-                    true => Conflict::ModeRefused(text),
-                    false => Conflict::Refused { target, text },
-                }));
+    /// Warns and fails as an import into `cluster`, or else into a new one, would. Returns the plan
+    /// of a check, which still lacks the keys.
+    pub(crate) async fn survey(
+        &self,
+        cluster: Option<&Cluster>,
+        progress: &Progress,
+    ) -> Result<Survey, Error> {
+        let (plan, eviction) = match cluster {
+            Some(cluster) => {
+                let own =
+                    if cluster.is_empty().await? { DatabaseSet::ALL } else { DatabaseSet::EMPTY };
+                let selected = self.behavior.used | self.options.load.named();
+                self.plan(cluster, &cluster.destination(selected, own).await?).await?
             }
-            self.progress.warn(format!(
-                "{target} is now '{text}', for the behavior of the source; CONFIG SET changes it"
-            ));
-        }
-        Ok(())
+            None => self.behavior.plan(&Destination::new_cluster(), &Configuration::default()),
+        };
+        let survey = self.behavior.survey(&plan, eviction, self.options.load.keep_settings);
+        plan.approve(&self.options.load, progress)?;
+        Ok(survey)
     }
 }

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bulk::Eviction;
+use bulk::load::{Conflict, Destination, Plan, Wanted};
 use bytes::Bytes;
-use resp::redis::{DATABASES, EventClasses};
+use resp::redis::EventClasses;
 use ring::DatabaseSet;
-use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, STANDALONE, Setting, Target, Values};
+use router_protocol::settings::{DOCUMENTS, NOTIFICATIONS, STANDALONE};
 
-use crate::error::{Conflict, Error};
 use crate::status::Version;
 use crate::survey::{DifferentSetting, MAX_USERS, Survey, User};
 use crate::users;
@@ -46,71 +46,12 @@ pub(crate) struct Behavior {
     pub(crate) used: DatabaseSet,
 }
 
-/// How the cluster behaves. The default has no settings, and evicts nothing.
+/// What the cluster's options and files decide, and no import can change.
 #[derive(Debug, Default)]
-pub(crate) struct Destination {
-    pub(crate) values: Values,
-    /// The databases that answer CLUSTER.
-    pub(crate) answering: DatabaseSet,
+pub(crate) struct Configuration {
     pub(crate) evictions: BTreeMap<u32, Eviction>,
-    /// Whether no database has keys, so that no application depends on the settings.
-    pub(crate) is_empty: bool,
-    /// The selected databases that have keys, which `--only` allows.
-    pub(crate) shared: DatabaseSet,
     /// The reply to ACL LIST, if there is one.
     pub(crate) users: Option<resp::Value>,
-}
-
-/// What an import does about the differences.
-#[derive(Debug, Default)]
-pub(crate) struct Plan {
-    /// The values to set before the first key.
-    pub(crate) changes: Vec<(Target, i64)>,
-    pub(crate) warnings: Vec<String>,
-    /// The differences that an option or a command removes.
-    pub(crate) settings: Vec<DifferentSetting>,
-}
-
-impl Plan {
-    fn add_option(&mut self, name: &'static str, remedy: String) {
-        self.settings.push(DifferentSetting { name, remedy, is_adopted: false });
-    }
-}
-
-impl Destination {
-    /// A cluster that has just been created without options.
-    pub(crate) fn new_cluster() -> Self {
-        let mut values = Values::default();
-        values.insert(&DOCUMENTS, 1);
-        values.insert(&STANDALONE, DatabaseSet::NONZERO.bits().into());
-        Self { values, answering: DatabaseSet::from_iter([0]), is_empty: true, ..Self::default() }
-    }
-
-    /// The changes that give each database the value that `wanted` derives from its present one.
-    fn changes(
-        &self,
-        selected: DatabaseSet,
-        setting: &'static Setting,
-        wanted: impl Fn(i64) -> i64,
-    ) -> Vec<(Target, i64)> {
-        let scope = if self.is_empty { DatabaseSet::ALL } else { selected };
-        let mut groups: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
-        for database in scope.iter() {
-            groups.entry(wanted(self.value(setting, database))).or_default().push(database);
-        }
-        let changes = groups.into_iter().filter_map(|(value, group)| {
-            let is_all = group.len() == usize::from(DATABASES);
-            let differing: DatabaseSet =
-                group.into_iter().filter(|it| self.value(setting, *it) != value).collect();
-            let target = Target { setting, databases: (!is_all).then_some(differing) };
-            (!differing.is_empty()).then_some((target, value))
-        });
-        changes.collect()
-    }
-
-    fn value(&self, setting: &'static Setting, database: u8) -> i64 {
-        self.values.get(setting, database).unwrap_or(setting.off)
-    }
 }
 
 impl Behavior {
@@ -129,49 +70,82 @@ impl Behavior {
         }
     }
 
-    /// With `keeps_settings`, the plan has a warning in place of each change and each conflict.
-    pub(crate) fn plan(&self, cluster: &Destination, keeps_settings: bool) -> Result<Plan, Error> {
-        let mut plan = Plan::default();
-        let conflicts = [
-            self.compare_eviction(cluster, &mut plan),
-            self.compare_mode(cluster, &mut plan),
-            self.compare_shared(cluster),
-        ];
-        for conflict in conflicts.into_iter().filter_map(Result::err) {
-            if !keeps_settings {
-                return Err(Error::Settings(conflict));
-            }
-            plan.warnings.push(conflict.to_string());
-            if let Conflict::Discovery(_) = conflict {
-                plan.add_option("cluster-enabled", "--discovery auto".to_owned());
+    /// Also returns the value of `--eviction` that the cluster lacks, if any.
+    pub(crate) fn plan(
+        &self,
+        settings: &Destination,
+        cluster: &Configuration,
+    ) -> (Plan, Option<String>) {
+        let (mut flags, mut unknown) = (EventClasses::default(), BTreeSet::new());
+        for letter in self.flags.iter().flatten() {
+            match EventClasses::parse(&[*letter]) {
+                Ok(class) => flags = flags | class,
+                Err(_) => drop(unknown.insert(*letter)),
             }
         }
-        let own = self.selected - cluster.shared;
-        plan.changes.extend(cluster.changes(own, &DOCUMENTS, |_| self.has_json.into()));
-        self.compare_flags(cluster, &mut plan);
+        let mut plan = settings.plan(&self.wanted(settings, flags));
+        plan.warnings.extend((!unknown.is_empty()).then(|| {
+            format!(
+                "ringkv lacks the flags {} of the source's notify-keyspace-events; make sure that \
+                 no application needs those events",
+                bulk::escape_key(&Vec::from_iter(unknown))
+            )
+        }));
+        let eviction = self.compare_eviction(cluster, &mut plan);
         plan.warnings.extend(self.remarks(cluster));
-        for (target, value) in &plan.changes {
-            let remedy = format!("CONFIG SET {target} '{}'", (target.setting.format)(*value));
-            if keeps_settings {
-                plan.warnings.push(format!("for the behavior of the source, run {remedy}"));
+        (plan, eviction)
+    }
+
+    /// A database in which other applications have keys only gets further flags.
+    fn wanted(&self, cluster: &Destination, flags: EventClasses) -> Vec<Wanted> {
+        let (mut wanted, has_mode) =
+            (Vec::new(), if self.is_file { self.used } else { self.selected });
+        for database in (cluster.changeable | self.used).iter() {
+            let mut want = |setting, value, may_change| {
+                wanted.push(Wanted { setting, database, value, may_change, is_required: true });
+            };
+            let may_change = cluster.changeable.contains(database);
+            want(&DOCUMENTS, self.has_json.into(), may_change);
+            // Someone has set the cluster's own flags on purpose.
+            want(
+                &NOTIFICATIONS,
+                cluster.value(&NOTIFICATIONS, database) | i64::from(flags.0),
+                true,
+            );
+            if has_mode.contains(database) {
+                want(&STANDALONE, (!self.is_cluster).into(), may_change);
             }
-            let (name, is_adopted) = (target.setting.name, !keeps_settings);
-            plan.settings.push(DifferentSetting { name, remedy, is_adopted });
         }
-        plan.changes.retain(|_| !keeps_settings);
-        Ok(plan)
+        wanted
     }
 
     /// The users and the settings, as a check lists them.
-    pub(crate) fn survey(&self, plan: Plan) -> Survey {
+    pub(crate) fn survey(
+        &self,
+        plan: &Plan,
+        eviction: Option<String>,
+        keeps_settings: bool,
+    ) -> Survey {
+        let has_discovery = plan.conflicts.iter().any(|it| matches!(it, Conflict::Discovery(_)));
+        let options = eviction.map(|it| ("maxmemory-policy", format!("--eviction {it}"), false));
+        let options = options.into_iter().chain(
+            has_discovery.then(|| ("cluster-enabled", "--discovery auto".to_owned(), false)),
+        );
+        let changes =
+            plan.changes.iter().map(|it| (it.target.setting.name, it.to_string(), !keeps_settings));
+        let settings = options.chain(changes).map(|(name, remedy, is_adopted)| DifferentSetting {
+            name,
+            remedy,
+            is_adopted,
+        });
         let users = self.users.as_ref().map(|lines| {
             let users = BTreeSet::from_iter(lines.iter().filter_map(|line| User::parse(line)));
             users.into_iter().take(MAX_USERS).collect()
         });
-        Survey { users, settings: plan.settings, ..Survey::default() }
+        Survey { users, settings: settings.collect(), ..Survey::default() }
     }
 
-    fn compare_eviction(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
+    fn compare_eviction(&self, cluster: &Configuration, plan: &mut Plan) -> Option<String> {
         let known = self.policy.as_deref().and_then(|it| Some((it, nearest_policy(it)?)));
         let at_source = known.and_then(|(_, (_, eviction))| eviction);
         let in_cluster = |database: &u8| cluster.evictions.get(&u32::from(*database)).copied();
@@ -189,7 +163,7 @@ impl Behavior {
                     eviction_option(more, NO_EVICTION)
                 )
             }));
-            return Ok(());
+            return None;
         };
         let remark = if nearest == policy { "" } else { " (the nearest policy that ringkv has)" };
         plan.warnings.extend((!less.is_empty()).then(|| {
@@ -199,66 +173,15 @@ impl Behavior {
                 eviction_option(less, nearest)
             )
         }));
-        if !differing.is_empty() {
-            let option = format!("--eviction {}", eviction_option(differing, nearest));
-            plan.add_option("maxmemory-policy", option);
+        if !more.is_empty() {
+            let option = eviction_option(more, nearest) + remark;
+            plan.conflicts.insert(0, Conflict::Evicts { databases: more, option });
         }
-        let option = eviction_option(more, nearest) + remark;
-        if more.is_empty() { Ok(()) } else { Err(Conflict::Evicts { databases: more, option }) }
-    }
-
-    /// A database in which other applications have keys keeps its behavior.
-    fn compare_shared(&self, cluster: &Destination) -> Result<(), Conflict> {
-        let shared = cluster.shared & self.used;
-        let json =
-            shared.iter().filter(|it| cluster.value(&DOCUMENTS, *it) != i64::from(self.has_json));
-        let mode = self.with_another_mode(cluster, shared);
-        let differences = [(json.collect(), DOCUMENTS.name), (mode, STANDALONE.name)];
-        let found = differences.into_iter().find(|(databases, _)| !databases.is_empty());
-        found.map_or(Ok(()), |(databases, setting)| Err(Conflict::Shared { databases, setting }))
-    }
-
-    fn with_another_mode(&self, cluster: &Destination, scope: DatabaseSet) -> DatabaseSet {
-        if self.is_cluster { scope - cluster.answering } else { scope & cluster.answering }
-    }
-
-    /// Programs such as JuiceFS name their keys by the answer to CLUSTER.
-    fn compare_mode(&self, cluster: &Destination, plan: &mut Plan) -> Result<(), Conflict> {
-        let scope = if self.is_file { self.used } else { self.selected };
-        let databases = self.with_another_mode(cluster, scope - cluster.shared);
-        let list = DatabaseSet::from_bits(cluster.value(&STANDALONE, 0) as u16);
-        if databases.is_empty() {
-            Ok(())
-        } else if cluster.answering == DatabaseSet::ALL - list {
-            plan.changes.push(((&STANDALONE).into(), (list ^ databases).bits().into()));
-            Ok(())
-        } else {
-            Err(Conflict::Discovery(databases))
-        }
-    }
-
-    /// Adds the source's flags to those of the cluster, which someone has set on purpose.
-    fn compare_flags(&self, cluster: &Destination, plan: &mut Plan) {
-        let (mut known, mut unknown) = (EventClasses::default(), BTreeSet::new());
-        for letter in self.flags.iter().flatten() {
-            match EventClasses::parse(&[*letter]) {
-                Ok(class) => known = known | class,
-                Err(_) => drop(unknown.insert(*letter)),
-            }
-        }
-        let scope = self.selected - (cluster.shared - self.used);
-        plan.changes.extend(cluster.changes(scope, &NOTIFICATIONS, |it| it | i64::from(known.0)));
-        plan.warnings.extend((!unknown.is_empty()).then(|| {
-            format!(
-                "ringkv lacks the flags {} of the source's notify-keyspace-events; make sure that \
-                 no application needs those events",
-                bulk::escape_key(&Vec::from_iter(unknown))
-            )
-        }));
+        (!differing.is_empty()).then(|| eviction_option(differing, nearest))
     }
 
     /// What is unknown, and what no setting of the cluster can replace.
-    fn remarks(&self, cluster: &Destination) -> Vec<String> {
+    fn remarks(&self, cluster: &Configuration) -> Vec<String> {
         let mut remarks = Vec::from_iter(self.unknown_release.as_ref().map(|release| {
             format!(
                 "the source runs {release}, which is newer than any release that ringkv knows; if \

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use bulk::{OnConflict, Progress, Write};
+use bulk::load::LoadError;
+use bulk::{Difference, OnConflict, Write};
 use bytes::Bytes;
 use rdb::Entry;
 use shell::rng::{OsRng, Rng as _};
@@ -10,7 +11,6 @@ use shell::rng::{OsRng, Rng as _};
 use crate::changes::Rescans;
 use crate::claim::{Claim, to_set};
 use crate::compare::{self, Depth};
-use crate::difference::Difference;
 use crate::error::Error;
 use crate::read::{self, Fetched, Found};
 use crate::source::Source;
@@ -34,7 +34,6 @@ pub(crate) struct Copier<'a> {
     pub(crate) source: Source,
     pub(crate) claim: &'a Claim<'a>,
     pub(crate) skip_list: SkipList,
-    pub(crate) progress: &'a Progress,
     pub(crate) summary: Summary,
     /// The databases in which a write that was given up on may yet overwrite a later one.
     pub(crate) doubtful: Rescans,
@@ -72,7 +71,7 @@ impl Copier<'_> {
             let now_ms = self.claim.cluster.now_ms().await?;
             let mut batch = read::fetch(&mut self.source, database, &mut groups, now_ms).await?;
             let n_bytes = batch.iter().map(|it| it.found.n_bytes() as u64).sum();
-            self.progress.add(batch.len() as u64, n_bytes);
+            self.claim.load.progress.add(batch.len() as u64, n_bytes);
             if let Mode::Different { may_delete } = mode {
                 batch = self.select_repairs(database, batch, may_delete).await?;
             }
@@ -95,15 +94,10 @@ impl Copier<'_> {
     ) -> Result<Vec<Fetched>, Error> {
         let mut repairs = Vec::new();
         let Some(target) = self.source.settings.target(database) else { return Ok(repairs) };
-        let different = compare::differences(
-            self.claim.cluster,
-            &mut self.source,
-            database,
-            batch,
-            Depth::Outline,
-        )
-        .await?;
-        for (fetched, difference) in different {
+        let cluster = self.claim.cluster;
+        let different =
+            compare::differences(cluster, &mut self.source, database, batch, Depth::Outline);
+        for (fetched, difference) in different.await? {
             let is_extra = matches!(fetched.found, Found::Missing | Found::Unsupported(_));
             if is_extra && may_delete {
                 self.summary.deleted += 1;
@@ -153,7 +147,7 @@ impl Copier<'_> {
             found = rest.next(&mut self.source).await?;
             let part_bytes = found.n_bytes() as u64;
             n_bytes += part_bytes;
-            self.progress.add(0, part_bytes);
+            self.claim.load.progress.add(0, part_bytes);
         }
         if let Found::Unsupported(reason) = &found {
             let item =
@@ -180,11 +174,13 @@ impl Copier<'_> {
             // Clients may have started to use this database since the import began.
             let only = &self.source.settings.only;
             if !only.is_all() {
-                compare::require_no_key(cluster, to_set([target]), only).await?;
+                if let Some((database, key)) = cluster.find_key(to_set([target]), only).await? {
+                    return Err(bulk::Error::from(LoadError::PatternInUse { database, key }).into());
+                }
             } else if compare::count(cluster, target).await? > 0 {
                 return Err(Error::DatabaseInUse(target));
             }
-            self.claim.add_databases([target]).await?;
+            self.claim.add_databases(to_set([target])).await?;
         }
         let unknown_outcomes = cluster.unknown_outcomes();
         let written = self.claim.write(writes).await?;

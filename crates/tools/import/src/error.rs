@@ -3,62 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use ring::DatabaseSet;
-use router_protocol::settings::Target;
-
 use crate::summary::Unsupported;
 use crate::wire::Reply;
-
-/// A difference in behavior that an import cannot remove.
-#[derive(Debug, thiserror::Error)]
-pub enum Conflict {
-    /// The cluster may evict keys that the source keeps.
-    #[error(
-        "database {databases} evicts keys that the source would keep; start the cluster with \
-         --eviction {option}, or choose another database with --db"
-    )]
-    Evicts {
-        /// The cluster's databases.
-        databases: DatabaseSet,
-        /// The value of `--eviction` that gives them the source's policy.
-        option: String,
-    },
-    /// The routers' option decides whether these databases answer CLUSTER.
-    #[error(
-        "CLUSTER gets another answer in database {0} than at the source, so a program such as \
-         JuiceFS would not find its keys; start the cluster with --discovery auto"
-    )]
-    Discovery(DatabaseSet),
-    /// The cluster does not accept this list of standalone databases.
-    #[error(
-        "the cluster refuses to set standalone-databases to '{0}', so a program that probes with \
-         CLUSTER, as JuiceFS does, would not find its keys; finalize the cluster's upgrade, or \
-         start it with --discovery off"
-    )]
-    ModeRefused(String),
-    /// Other applications have keys in these databases, and may depend on their behavior.
-    #[error(
-        "database {databases} has other keys, and differs from the source in {setting}; choose \
-         another database with --db, or change that with CONFIG SET if its applications allow it"
-    )]
-    Shared {
-        /// The cluster's databases.
-        databases: DatabaseSet,
-        /// The name of the setting.
-        setting: &'static str,
-    },
-    /// The cluster does not accept another setting.
-    #[error(
-        "the cluster refuses to set {target} to '{text}', as in the source; finalize its upgrade, \
-         or change the setting for all databases with CONFIG SET"
-    )]
-    Refused {
-        /// The setting and its databases.
-        target: Target,
-        /// The source's value.
-        text: String,
-    },
-}
 
 /// Why an import, a check or a cut-over failed.
 #[derive(Debug, thiserror::Error)]
@@ -66,26 +12,6 @@ pub enum Error {
     /// The cluster is unavailable, or refused a request.
     #[error(transparent)]
     Target(#[from] bulk::Error),
-    /// The selected databases have keys that no import of this source wrote.
-    #[error(
-        "the cluster is not empty; import into a new cluster, or into empty databases with --db \
-         SOURCE:TARGET (a database takes one file, so import a Redis Cluster from its running \
-         servers)"
-    )]
-    NotEmpty,
-    /// The cluster has a key that `--only` selects, and that no run of this import wrote.
-    #[error(
-        "database {database} of the cluster already has the key {}, which --only selects; narrow \
-         the pattern, choose another database with --db, or, if an abandoned import has left such \
-         keys, delete them",
-        bulk::escape_key(.key)
-    )]
-    PatternInUse {
-        /// The cluster's database.
-        database: u32,
-        /// One of the selected keys.
-        key: bytes::Bytes,
-    },
     /// None of these patterns matches a key of the source.
     #[error(
         "the source has no key for {0}; `ringkv import SOURCE --check` lists its prefixes, and an \
@@ -112,12 +38,6 @@ pub enum Error {
         /// The closed databases.
         databases: ring::DatabaseSet,
     },
-    /// Another import or a restore has claimed the cluster.
-    #[error(
-        "the cluster has an unfinished {0}; run that command again first, give up an import with \
-         `ringkv import --abandon`, or import into a new cluster"
-    )]
-    Unfinished(String),
     /// The import of this server has finished, so clients may have written to the cluster since.
     #[error(
         "the import of {0} has finished, and another would overwrite newer data; to start over, \
@@ -131,34 +51,12 @@ pub enum Error {
          --abandon`, and otherwise pass --overwrite to replace or delete every key that differs"
     )]
     WouldOverwrite(String),
-    /// A server that was not followed differs from the cluster, as described.
-    #[error(
-        "the data changed during the import: {0}; stop all writers and run this command again, use \
-         --follow, or accept an inexact copy with --allow-differences; if no client has written to \
-         the cluster, also pass --overwrite"
-    )]
-    ServerDiffers(String),
     /// A followed server differs from the cluster, as described.
     #[error(
         "the import has not finished, and goes on, because {0}; stop the clients that write to the \
          cluster and restart the importer, or cut over anyway with --allow-differences"
     )]
     CutoverDiffers(String),
-    /// A file differs from the cluster, as described.
-    #[error(
-        "the cluster does not match the file: {0}; run this command again to add missing keys, \
-         with --allow-differences to keep what clients have written"
-    )]
-    FileDiffers(String),
-    /// The import of a file has finished, but the cluster differs from it by now, as described.
-    #[error(
-        "this file was imported before, but {0}; no key was written; import it into an empty \
-         database with --db, or accept this with --allow-differences"
-    )]
-    ChangedSince(String),
-    /// The cluster cannot get the behavior of the source.
-    #[error("{0}; to import with the cluster's settings as they are, pass --keep-settings")]
-    Settings(Conflict),
     /// The cluster has another function library with this name.
     #[error(
         "the cluster has a different function library named {0}, which all databases share; pass \

@@ -6,21 +6,18 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bulk::{
-    Cluster, DatabaseMap, HashExpiries, KeyPatterns, Libraries, OnConflict, Progress, Write,
-    Written,
+use bulk::load::{
+    self, Admission, Destination, Inventory, ItemBatch, Kind, Load, Plan, Records, Survey,
 };
-use bytes::Bytes;
+use bulk::{Cluster, Progress, Written};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rdb::{Item, Limits, Part, Reader};
-use shell::rng::{OsRng, Rng as _};
+use rdb::{Item, Part, Reader};
+use ring::DatabaseSet;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::admission::Kind;
 use crate::adopt::Adoption;
 use crate::behavior::Behavior;
 use crate::claim::Claim;
-use crate::contents::{Comparison, Contents};
 use crate::document;
 use crate::error::Error;
 use crate::libraries::refusal;
@@ -30,9 +27,6 @@ use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_databa
 use crate::survey::Prefixes;
 use crate::unsupported::SkipList;
 
-const MAX_BATCH_KEYS: usize = 4_096;
-/// Limits both the values in a batch and the part of the file that they are slices of.
-const MAX_BATCH_BYTES: u64 = 1 << 20;
 /// Concurrent batches share the shards' fsyncs.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
 
@@ -48,13 +42,10 @@ pub async fn check_file(
     options: &Options,
     progress: &Progress,
 ) -> Result<Checked, Error> {
-    let input = Input { counts_prefixes: true, ..Input::open(path, options, progress)? };
-    let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
-    let pass = input.pass("checking", list.unwrap_or_default(), None).await?;
-    let behavior = input.behavior(&pass.contents, pass.has_documents);
-    let adoption = Adoption { behavior, libraries: &pass.libraries, options, progress };
-    let plan = pass.prefixes.complete(adoption.survey(cluster).await?);
-    Ok(Checked { plan, ..pass.list.into_checked(pass.keys)? })
+    let input = Input::open(path, Purpose::Check, options, progress)?;
+    let (inventory, pass) = input.inventory(None).await?;
+    let survey = input.adoption(&inventory, &pass).survey(cluster, progress).await?;
+    Ok(Checked { plan: pass.prefixes.complete(survey), ..pass.list.into_checked(pass.keys)? })
 }
 
 /// Imports an RDB file, and compares the cluster with it. It never overwrites a key, so an
@@ -70,115 +61,154 @@ pub async fn import_file(
     options: &Options,
     progress: &Progress,
 ) -> Result<Summary, Error> {
-    let mut input = Input::open(path, options, progress)?;
-    input.start_ms = cluster.now_ms().await?;
-    let list = if options.skip_file.is_some() { SkipList::default() } else { SkipList::strict() };
-    let Pass { identity, keys, list, contents, libraries, has_documents, .. } =
-        input.pass("checking", list, None).await?;
-    let has_keys =
-        |source| contents.databases().any(|it| options.databases.source(it) == Some(source));
+    let input = Input::open(path, Purpose::Survey, options, progress)?;
+    // Only the whole file identifies the import, so it is read before the cluster is.
+    let (inventory, pass) = input.inventory(Some(cluster.now_ms().await?)).await?;
+    let has_keys = |source| {
+        let target = options.load.databases.target(source).and_then(|it| u8::try_from(it).ok());
+        target.is_some_and(|target| inventory.databases().contains(target))
+    };
     options.warn_of_empty_databases(has_keys, progress);
-    let only = &options.only;
-    let summary =
-        Summary { keys, skipped: list.count, has_patterns: !only.is_all(), ..Summary::default() };
-    let Some(claim) = Claim::acquire(cluster, &identity, Kind::File, options, progress).await?
-    else {
-        let summary = compared(&summary, &contents.compare(cluster, only, progress).await?);
-        if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
-            return Err(Error::ChangedSince(mismatch));
-        }
-        if options.replace_libraries {
-            libraries.load(cluster, options.library_policy(), progress).await?;
-        }
-        return Ok(Summary { already_finished: true, ..summary });
+    let claim = &Claim::acquire(cluster, &pass.identity, Kind::File, options, progress).await?;
+    let summary = Summary {
+        keys: pass.keys,
+        skipped: pass.list.count,
+        has_patterns: !options.load.only.is_all(),
+        already_finished: claim.load.admission == Admission::AlreadyFinished,
+        ..Summary::default()
     };
-    let work = async {
-        let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
-        let behavior = input.behavior(&contents, has_documents);
-        Adoption { behavior, libraries: &libraries, options, progress }.adopt(cluster).await?;
-        claim.start().await?;
-        claim.add_databases(contents.databases()).await?;
-        let (sender, mut receiver) = mpsc::channel(1);
-        let read = input.pass("importing", list.unwrap_or_else(SkipList::strict), Some(sender));
-        let (claim, mut latest) = (&claim, None);
-        let write = stream::poll_fn(move |cx| receiver.poll_recv(cx))
-            .map(|batch: Vec<Write>| {
-                let (done, is_done) = oneshot::channel();
-                write_in_order(claim, batch, latest.replace(is_done), done)
-            })
-            .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
-            .try_fold(Written::default(), async |mut sum, written| {
-                sum += written;
-                Ok(sum)
-            });
-        let (Written { written, skipped_existing, expired }, pass) = tokio::try_join!(write, read)?;
-        if pass.identity != identity {
-            let cause = "it changed during the import; import a copy of it into a new cluster";
-            return Err(file_error(path, cause));
-        }
-        claim.beat().await?;
-        libraries.load(cluster, options.library_policy(), progress).await?;
-        let summary = compared(&summary, &contents.compare(cluster, only, progress).await?);
-        let summary = Summary { written, existing: skipped_existing, expired, ..summary };
-        if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
-            let remark = cluster.eviction_remark(options.databases.targets()).await;
-            return Err(Error::FileDiffers(mismatch + &remark));
-        }
-        claim.finish(&summary).await?;
-        Ok(summary)
-    };
-    claim.hold(Box::pin(work)).await
-}
-
-fn compared(summary: &Summary, comparison: &Comparison) -> Summary {
-    let difference =
-        comparison.different.map(|it| format!("database {it} has other keys or values"));
-    Summary { cluster_keys: Some(comparison.n_keys), difference, ..*summary }
-}
-
-/// Writes a batch, and then drops `_done`. If it continues a collection, it first waits for the
-/// `previous` batch, which has the part before.
-async fn write_in_order(
-    claim: &Claim<'_>,
-    batch: Vec<Write>,
-    previous: Option<oneshot::Receiver<()>>,
-    _done: oneshot::Sender<()>,
-) -> Result<Written, Error> {
-    let continues = matches!(batch.first(), Some(Write::Part { part, .. }) if part.offset > 0);
-    if let Some(previous) = previous.filter(|_| continues) {
-        let _ = previous.await;
+    let mut source = Surveyed { input, inventory, pass, claim, summary };
+    match source.summary.already_finished {
+        true => Box::pin(claim.load.run(&mut source)).await?,
+        false => claim.hold(Box::pin(claim.load.run(&mut source))).await?,
     }
-    claim.write(&batch).await
+    Ok(source.summary)
 }
 
-/// An open file. Both passes use one descriptor, in case a server renames a new dump over the path.
+/// A file that has been read once.
+struct Surveyed<'a> {
+    input: Input,
+    inventory: Inventory,
+    pass: Pass,
+    claim: &'a Claim<'a>,
+    summary: Summary,
+}
+
+impl load::Source for Surveyed<'_> {
+    type Error = Error;
+
+    fn databases(&self) -> DatabaseSet {
+        self.inventory.databases()
+    }
+
+    async fn survey(&mut self, _: &Load<'_>) -> Result<Survey, Error> {
+        let libraries = self.inventory.libraries.clone();
+        Ok(Survey { databases: self.databases(), libraries, has_all_keys: false })
+    }
+
+    async fn prepare(&mut self, load: &Load<'_>, settings: &Destination) -> Result<Plan, Error> {
+        // A skip file that cannot be written must not leave an unfinished import.
+        self.input.options.skip_file.as_deref().map(SkipList::create).transpose()?;
+        load.check_capacity(&self.input, &self.inventory).await?;
+        Ok(self.input.adoption(&self.inventory, &self.pass).plan(load.cluster, settings).await?.0)
+    }
+
+    async fn copy(&mut self, load: &Load<'_>) -> Result<(), Error> {
+        self.claim.start().await?;
+        self.claim.add_databases(self.databases()).await?;
+        self.input.purpose = Purpose::Import;
+        if load.copy_records(&self.input, "importing").await?.identity != self.pass.identity {
+            let cause = "it changed during the import; import a copy of it into a new cluster";
+            return Err(file_error(&self.input.path, cause));
+        }
+        let Written { written, skipped_existing: existing, expired } = load.written();
+        self.summary = Summary { written, existing, expired, ..self.summary.clone() };
+        Ok(())
+    }
+
+    async fn compare(&mut self, load: &Load<'_>) -> Result<Option<String>, Error> {
+        let (n_keys, difference) = load.compare_records(&self.input, &self.inventory).await?;
+        (self.summary.cluster_keys, self.summary.difference) = (Some(n_keys), difference.clone());
+        Ok(difference)
+    }
+
+    async fn record(&mut self, _: &Load<'_>) -> Result<(), Error> {
+        self.claim.record(&self.summary).await
+    }
+}
+
+/// Why a file is read, which decides what becomes of the items that do not fit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Check,
+    Survey,
+    Import,
+}
+
+/// An open file. All passes use one descriptor, in case a server renames a new dump over the path.
 #[derive(Clone)]
 struct Input {
     path: PathBuf,
     file: Arc<File>,
     length: u64,
-    limits: Limits,
-    databases: DatabaseMap,
-    only: KeyPatterns,
-    counts_prefixes: bool,
-    /// The cluster's time when the import started, in Unix milliseconds.
-    start_ms: u64,
+    purpose: Purpose,
+    options: Options,
     progress: Progress,
 }
 
+/// What a pass learns besides the items that fit.
 struct Pass {
     /// Identifies the contents in the marker. The RDB checksum cannot, because it may be zero.
     identity: String,
     keys: u64,
     list: SkipList,
-    contents: Contents,
-    libraries: Libraries,
     prefixes: Prefixes,
     has_documents: bool,
 }
 
+impl Records for Input {
+    type Error = Error;
+    type Report = Pass;
+
+    async fn read(
+        &self,
+        phase: &'static str,
+        consume: &impl AsyncFn(Vec<Item>) -> Result<(), bulk::Error>,
+    ) -> Result<Pass, Error> {
+        self.progress.set_phase(phase, Some(self.length));
+        let ((sender, mut receiver), input) = (mpsc::channel(1), self.clone());
+        let parse = async {
+            let pass = shell::blocking::run(move || input.parse(&sender)).await;
+            pass.map_err(|error| file_error(&self.path, error))?
+        };
+        let mut latest = None;
+        let consume = stream::poll_fn(move |cx| receiver.poll_recv(cx))
+            .map(|items: Vec<Item>| {
+                let (done, is_done) = oneshot::channel::<()>();
+                let continues = matches!(items.first(), Some(Item::Part(part)) if part.offset > 0);
+                let previous = latest.replace(is_done).filter(|_| continues);
+                async move {
+                    // The previous batch has the part before, and drops its sender when it is done.
+                    if let Some(previous) = previous {
+                        let _ = previous.await;
+                    }
+                    let _done = done;
+                    Ok(consume(items).await?)
+                }
+            })
+            .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
+            .try_collect::<()>();
+        Ok(tokio::try_join!(consume, parse)?.1)
+    }
+}
+
 impl Input {
-    fn open(path: &Path, options: &Options, progress: &Progress) -> Result<Self, Error> {
+    fn open(
+        path: &Path,
+        purpose: Purpose,
+        options: &Options,
+        progress: &Progress,
+    ) -> Result<Self, Error> {
         let failed = |error: io::Error| file_error(path, error);
         let metadata = path.metadata().map_err(failed)?;
         if has_append_only_files(path) {
@@ -194,104 +224,62 @@ impl Input {
             path: path.to_owned(),
             file: Arc::new(File::open(path).map_err(failed)?),
             length: metadata.len(),
-            limits: options.limits,
-            databases: options.databases.clone(),
-            only: options.only.clone(),
-            counts_prefixes: false,
-            start_ms: 0,
+            purpose,
+            options: options.clone(),
             progress: progress.clone(),
         })
     }
 
     /// What the file reveals of its server. A database takes one file, so that was standalone.
-    fn behavior(&self, contents: &Contents, has_documents: bool) -> Behavior {
+    fn adoption<'a>(&'a self, inventory: &'a Inventory, pass: &Pass) -> Adoption<'a> {
         // Before it had a header of its own, Valkey named itself in the first field.
         let mut start = [0; 21];
         let is_read = self.file.read_exact_at(&mut start, 0).is_ok();
         let is_valkey = start.starts_with(b"VALKEY") || start.ends_with(b"valkey-ver");
-        Behavior {
+        let behavior = Behavior {
             is_file: true,
-            has_json: has_documents,
+            has_json: pass.has_documents,
             has_valkey_dialect: is_read && is_valkey,
-            selected: self.databases.targets(),
-            used: contents.databases().filter_map(|it| u8::try_from(it).ok()).collect(),
+            selected: self.options.load.databases.targets(),
+            used: inventory.databases(),
             ..Behavior::default()
-        }
+        };
+        Adoption { behavior, libraries: &inventory.libraries, options: &self.options }
     }
 
     /// Reads the file from its start, and sends what fits to `batches`.
-    async fn pass(
-        &self,
-        phase: &'static str,
-        list: SkipList,
-        batches: Option<mpsc::Sender<Vec<Write>>>,
-    ) -> Result<Pass, Error> {
-        self.progress.set_phase(phase, Some(self.length));
-        let input = self.clone();
-        let pass = shell::blocking::run(move || input.read(list, batches.as_ref())).await;
-        pass.map_err(|error| file_error(&self.path, error))?
-    }
-
-    fn read(
-        &self,
-        mut list: SkipList,
-        batches: Option<&mpsc::Sender<Vec<Write>>>,
-    ) -> Result<Pass, Error> {
+    fn parse(&self, batches: &mpsc::Sender<Vec<Item>>) -> Result<Pass, Error> {
         let failed = |error: io::Error| file_error(&self.path, error);
+        let mut list = match (&self.options.skip_file, self.purpose) {
+            (None, Purpose::Check) | (Some(_), Purpose::Survey) => SkipList::default(),
+            (None, _) => SkipList::strict(),
+            (Some(path), _) => SkipList::create(path)?,
+        };
         self.file.as_ref().rewind().map_err(failed)?;
         let mut metered = Metered { input: self, crc: crc32fast::Hasher::new() };
-        let mut reader = Reader::new(&mut metered, self.limits);
-        let (mut batch, mut batch_bytes, mut position, mut keys) = (Vec::new(), 0, 0, 0);
-        let mut contents = Contents::new(self.start_ms);
-        let mut libraries = Libraries::default();
-        let mut hash_expiries = HashExpiries::default();
-        let mut filter = Filter::new(&self.databases, &self.only, self.counts_prefixes);
-        let nonce = OsRng.next_u64();
-        let send = |batch: Vec<Write>| {
-            let is_whole =
-                |write: &&Write| !matches!(write, Write::Part { part, .. } if !part.is_last);
-            self.progress.add(batch.iter().filter(is_whole).count() as u64, 0);
-            // The receiver is gone only if writing has failed, and that error is the one reported.
-            batches.map_or(Ok(()), |it| it.blocking_send(batch).map_err(|_| Error::Superseded))
+        let mut reader = Reader::new(&mut metered, self.options.limits);
+        let (mut batch, mut position, mut keys) = (ItemBatch::default(), 0, 0);
+        let load::Options { databases, only, .. } = &self.options.load;
+        let mut filter = Filter::new(databases, only, self.purpose == Purpose::Check);
+        let is_key =
+            |item: &Item| matches!(item, Item::Entry(_) | Item::Part(Part { is_last: true, .. }));
+        let send = |ItemBatch { items, .. }| {
+            self.progress.add(items.iter().filter(|it| is_key(it)).count() as u64, 0);
+            // The receiver is gone only if its consumer has failed, and that error is reported.
+            batches.blocking_send(items).map_err(|_| Error::Superseded)
         };
         while let Some(item) = reader.next() {
-            batch_bytes += reader.position() - position;
-            position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
-            let item = self.admit(item, &mut filter, &mut list, &mut keys)?;
-            let Some(mut item) = item else { continue };
-            hash_expiries.mark_if_expired(&mut item, self.start_ms);
-            match item {
-                Item::Entry(entry) if has_database(entry.database) => {
-                    keys += 1;
-                    batch_bytes += entry.value.n_bytes() as u64;
-                    contents.add(&entry);
-                    batch.push(Write::Insert(entry));
+            let item = match filter.selects(&item)?.then(|| self.admit(item)) {
+                Some(Err(unsupported)) => {
+                    keys += u64::from(unsupported.database.is_some());
+                    list.report(unsupported).map(|()| None)?
                 }
-                Item::Part(part) if has_database(part.entry.database) => {
-                    keys += u64::from(part.is_last);
-                    batch_bytes += part.entry.value.n_bytes() as u64;
-                    contents.add_part(&part);
-                    batch.push(Write::Part { part, nonce, on_conflict: OnConflict::Keep });
-                }
-                Item::Part(Part { is_last: false, .. }) => {}
-                Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
-                    keys += 1;
-                    let (database, reason) = (Some(entry.database), NO_SUCH_DATABASE.to_owned());
-                    list.report(Unsupported { database, key: entry.key, reason })?;
-                }
-                Item::Script(script) => batch.push(Write::Script(script)),
-                Item::Library(source) => add_library(&source, &mut libraries, &mut list)?,
-                Item::Skipped(skipped) => {
-                    let item = Unsupported::from(skipped);
-                    keys += u64::from(item.database.is_some());
-                    list.report(item)?;
-                }
-            }
-            if batch.len() >= MAX_BATCH_KEYS || batch_bytes >= MAX_BATCH_BYTES {
-                batch_bytes = 0;
-                send(std::mem::take(&mut batch))?;
-            }
+                item => item.and_then(Result::ok).flatten(),
+            };
+            keys += u64::from(item.as_ref().is_some_and(is_key));
+            let n_bytes = reader.position() - std::mem::replace(&mut position, reader.position());
+            batch.push(item, n_bytes).map_or(Ok(()), send)?;
         }
         send(batch)?;
         list.flush()?;
@@ -300,34 +288,29 @@ impl Input {
         filter.unmatched.report(&self.progress)?;
         let identity = metered.into_identity().map_err(failed)?;
         let Filter { prefixes, has_documents, .. } = filter;
-        Ok(Pass { identity, keys, list, contents, libraries, prefixes, has_documents })
+        Ok(Pass { identity, keys, list, prefixes, has_documents })
     }
 
-    /// Selects, normalizes and renumbers an item. Counts and reports a key that is not supported.
-    fn admit(
-        &self,
-        item: Item,
-        filter: &mut Filter<'_>,
-        list: &mut SkipList,
-        n_keys: &mut u64,
-    ) -> Result<Option<Item>, Error> {
-        if !filter.selects(&item)? {
-            return Ok(None);
+    /// Normalizes and renumbers a selected item. A collection that does not fit is reported by its
+    /// last part.
+    fn admit(&self, item: Item) -> Result<Option<Item>, Unsupported> {
+        let item = document::normalize_item(item, self.options.limits.string_bytes)?;
+        match self.options.load.databases.renumber(item) {
+            Some(Item::Part(part)) if !part.is_last && !has_database(part.entry.database) => {
+                Ok(None)
+            }
+            Some(Item::Entry(entry) | Item::Part(Part { entry, .. }))
+                if !has_database(entry.database) =>
+            {
+                let (database, reason) = (Some(entry.database), NO_SUCH_DATABASE.to_owned());
+                Err(Unsupported { database, key: entry.key, reason })
+            }
+            Some(Item::Library(source)) if let Some(unsupported) = refusal(&source) => {
+                Err(unsupported)
+            }
+            Some(Item::Skipped(skipped)) => Err(skipped.into()),
+            item => Ok(item),
         }
-        let unsupported = match document::normalize_item(item, self.limits.string_bytes) {
-            Ok(item) => return Ok(self.renumber(item)),
-            Err(unsupported) => unsupported,
-        };
-        *n_keys += 1;
-        list.report(unsupported)?;
-        Ok(None)
-    }
-
-    fn renumber(&self, mut item: Item) -> Option<Item> {
-        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
-            entry.database = self.databases.target(entry.database)?;
-        }
-        Some(item)
     }
 }
 
@@ -360,17 +343,6 @@ impl Read for Metered<'_> {
 fn has_append_only_files(path: &Path) -> bool {
     let mut entries = path.read_dir().into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().as_encoded_bytes().ends_with(b".incr.aof"))
-}
-
-fn add_library(
-    source: &Bytes,
-    libraries: &mut Libraries,
-    list: &mut SkipList,
-) -> Result<(), Error> {
-    match refusal(source) {
-        Some(item) => list.report(item),
-        None => Ok(libraries.add(source)?),
-    }
 }
 
 fn warn_if_newer(reader: &Reader<impl Read>, progress: &Progress) {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bulk::{Cluster, Marker, MarkerState, Operation, Progress};
 use tokio::time::{Instant, sleep};
 
-use crate::claim::reopen;
 use crate::error::Error;
 use crate::heartbeat::{self, Heartbeat, Liveness, Observer, POLL_INTERVAL};
 use crate::pause::Pause;
@@ -127,7 +126,7 @@ impl<'a> Finish<'a> {
         let has_ended = self.change(MarkerState::Finished).await.map_err(Error::FinishUnknown)?;
         self.has_ended = Some(has_ended);
         if has_ended {
-            reopen(self.cluster).await.map_err(Error::FinishUnknown)?;
+            self.cluster.reopen_imported().await.map_err(Error::FinishUnknown)?;
         }
         Ok(has_ended)
     }

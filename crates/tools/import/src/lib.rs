@@ -5,20 +5,16 @@
 //! the source has now. Every step can therefore be repeated, and no RDB version matters.
 
 mod abandon;
-mod admission;
 mod adopt;
 mod behavior;
 mod changes;
 mod claim;
 mod compare;
 mod connection;
-mod contents;
 mod cooldown;
 mod copier;
 mod cutover;
-mod difference;
 mod document;
-mod elements;
 mod error;
 mod file;
 mod finish;
@@ -49,7 +45,7 @@ mod verify;
 mod wire;
 
 pub use abandon::abandon;
-pub use error::{Conflict, Error};
+pub use error::Error;
 pub use file::{check_file, import_file};
 pub use finish::Finish;
 pub use options::Options;

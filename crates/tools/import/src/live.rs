@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bulk::load::{self, Destination, Load, Plan, Survey};
 use bulk::{MarkerState, Progress};
 use bytes::Bytes;
 use ring::DatabaseSet;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::adopt::Adoption;
 use crate::behavior::Behavior;
 use crate::changes::{DirtyKey, Rescans};
-use crate::claim::Claim;
+use crate::claim::{Claim, to_set};
 use crate::compare::{self, Depth};
 use crate::cooldown::Cooldowns;
 use crate::copier::{Copier, Mode};
@@ -56,63 +57,23 @@ pub(crate) struct Importer<'a> {
     cooldowns: Cooldowns,
     cutover: Cutover,
     started: Instant,
+    /// The result, once the last round has compared the two sides.
+    pub(crate) summary: Summary,
 }
 
-impl<'a> Importer<'a> {
-    pub(crate) fn new(
-        source: Source,
-        claim: &'a Claim<'a>,
-        skip_list: SkipList,
-        options: &'a Options,
-        progress: &'a Progress,
-    ) -> Self {
-        let summary = Summary::default();
-        Self {
-            copier: Copier {
-                source,
-                claim,
-                skip_list,
-                progress,
-                summary,
-                doubtful: Rescans::new(),
-            },
-            claim,
-            options,
-            progress,
-            streams: Streams::new(options),
-            libraries: CopiedLibraries::default(),
-            compared: DatabaseSet::EMPTY,
-            keys: Vec::new(),
-            rescans: Rescans::from([None]),
-            with_missed_deletions: Rescans::new(),
-            scans: Scans::default(),
-            cooldowns: Cooldowns::default(),
-            cutover: Cutover::default(),
-            started: Instant::now(),
-        }
+impl load::Source for Importer<'_> {
+    type Error = Error;
+
+    fn databases(&self) -> DatabaseSet {
+        let named = self.options.load.named();
+        let sources = self.copier.source.status.databases();
+        let targets = sources.into_iter().filter_map(|it| self.options.load.databases.target(it));
+        named | to_set(targets.chain(self.claim.databases()))
     }
 
-    pub(crate) async fn run(mut self) -> Result<Summary, Error> {
-        self.start().await?;
-        let mut outage_start = None;
-        loop {
-            match self.round().await {
-                Ok(Some(summary)) => return Ok(summary),
-                Ok(None) => outage_start = None,
-                Err(Error::SourceUnavailable { address, cause })
-                    if outage_start.get_or_insert_with(Instant::now).elapsed() < MAX_OUTAGE =>
-                {
-                    self.progress.set_note(format!("reconnecting to {address}: {cause}"));
-                    self.copier.source.disconnect();
-                    sleep(RETRY_INTERVAL).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Sets the marker, unless the source or the cluster rules the import out.
-    async fn start(&mut self) -> Result<(), Error> {
+    /// Starts to follow the source, and checks that no key of a client would be replaced.
+    async fn survey(&mut self, _: &Load<'_>) -> Result<Survey, Error> {
+        let databases = self.databases();
         self.progress.set_phase("connecting to the source", None);
         let checkpoint = self.claim.checkpoint();
         if self.options.follow {
@@ -126,42 +87,97 @@ impl<'a> Importer<'a> {
         // The first scans cover these.
         self.streams.changes.lock().take_rescans();
         self.plan().await?;
-        if self.options.overwrite {
+        if self.options.load.overwrite {
             self.with_missed_deletions.insert(None);
         } else {
-            self.progress.set_phase("checking the keys of an earlier run", None);
             for database in self.copier.copied_databases() {
+                self.progress.set_phase("checking the keys of an earlier run", None);
                 if let Some(key) = self.verifier(Depth::Outline).find_foreign_key(database).await? {
                     return Err(Error::WouldOverwrite(key));
                 }
             }
         }
-        self.adopt_behavior().await?;
-        self.claim.start().await?;
-        let servers = self.copier.source.status.servers.iter();
-        let sources = servers.flat_map(|server| server.info.keys.keys());
-        let targets = Vec::from_iter(sources.filter_map(|it| self.options.databases.target(*it)));
-        self.claim.close(targets).await?;
-        self.copy_libraries().await
+        // The libraries may change, so they are copied like keys.
+        Ok(Survey { databases: databases | self.databases(), ..Survey::default() })
     }
 
-    async fn adopt_behavior(&mut self) -> Result<(), Error> {
-        let Self { copier, options, progress, .. } = self;
-        let behavior = copier.source.behavior().await?;
-        let libraries = &copier.source.function_libraries().await?.supported()?;
+    async fn prepare(&mut self, load: &Load<'_>, settings: &Destination) -> Result<Plan, Error> {
+        let behavior = self.copier.source.behavior().await?;
+        let libraries = &self.copier.source.function_libraries().await?.supported()?;
         self.compared = behavior.used;
-        Adoption { behavior, libraries, options, progress }.adopt(self.claim.cluster).await
+        let adoption = Adoption { behavior, libraries, options: self.options };
+        Ok(adoption.plan(load.cluster, settings).await?.0)
     }
 
-    /// Repeats the comparison of settings if another database of the source has got keys.
-    async fn check_new_databases(&mut self) -> Result<(), Error> {
-        let Self { copier, options, progress, .. } = self;
-        let used = copier.source.used_targets() - self.compared;
+    async fn copy(&mut self, _: &Load<'_>) -> Result<(), Error> {
+        self.claim.start().await?;
+        self.copy_libraries().await?;
+        let mut outage_start = None;
+        self.summary = loop {
+            match self.round().await {
+                Ok(Some(summary)) => break summary,
+                Ok(None) => outage_start = None,
+                Err(Error::SourceUnavailable { address, cause })
+                    if outage_start.get_or_insert_with(Instant::now).elapsed() < MAX_OUTAGE =>
+                {
+                    self.progress.set_note(format!("reconnecting to {address}: {cause}"));
+                    self.copier.source.disconnect();
+                    sleep(RETRY_INTERVAL).await;
+                }
+                Err(error) => return Err(error),
+            }
+        };
+        Ok(())
+    }
+
+    /// At a cut-over, `--finish` has accepted any difference.
+    async fn compare(&mut self, _: &Load<'_>) -> Result<Option<String>, Error> {
+        Ok(self.summary.mismatch().filter(|_| !self.options.follow))
+    }
+
+    async fn record(&mut self, _: &Load<'_>) -> Result<(), Error> {
+        self.claim.record(&self.summary).await
+    }
+}
+
+impl<'a> Importer<'a> {
+    pub(crate) fn new(
+        source: Source,
+        claim: &'a Claim<'a>,
+        skip_list: SkipList,
+        options: &'a Options,
+    ) -> Self {
+        let summary = Summary::default();
+        Self {
+            copier: Copier { source, claim, skip_list, summary, doubtful: Rescans::new() },
+            claim,
+            options,
+            progress: claim.load.progress,
+            streams: Streams::new(options),
+            libraries: CopiedLibraries::default(),
+            compared: DatabaseSet::EMPTY,
+            keys: Vec::new(),
+            rescans: Rescans::from([None]),
+            with_missed_deletions: Rescans::new(),
+            scans: Scans::default(),
+            cooldowns: Cooldowns::default(),
+            cutover: Cutover::default(),
+            started: Instant::now(),
+            summary: Summary::default(),
+        }
+    }
+
+    /// Compares the settings of a database when the source gets its first key there.
+    async fn adopt_new_databases(&mut self) -> Result<(), Error> {
+        let used = self.copier.source.used_targets() - self.compared;
         if !used.is_empty() {
-            let behavior = Behavior { used, ..copier.source.behavior().await? };
-            let libraries = &bulk::Libraries::default();
-            let cluster = Some(self.claim.cluster);
-            Adoption { behavior, libraries, options, progress }.check(cluster).await?;
+            let (load, options) = (&self.claim.load, self.options);
+            let behavior = Behavior { used, ..self.copier.source.behavior().await? };
+            let mut settings = load.destination(used).await?;
+            settings.changeable = settings.changeable & used;
+            let adoption = Adoption { behavior, libraries: &bulk::Libraries::default(), options };
+            let (plan, _) = adoption.plan(load.cluster, &settings).await?;
+            load.apply(plan.approve(load.options, load.progress)?).await?;
             self.compared = self.compared | used;
         }
         Ok(())
@@ -172,7 +188,7 @@ impl<'a> Importer<'a> {
         for item in &libraries.unsupported {
             self.copier.skip_list.report(item.clone())?;
         }
-        let policy = self.options.library_policy();
+        let policy = self.options.load.library_policy();
         self.claim.beat().await?;
         self.libraries.update(libraries, self.claim.cluster, policy, self.progress).await
     }
@@ -184,7 +200,7 @@ impl<'a> Importer<'a> {
         let n_writes = self.streams.n_writes();
         let n_waiting = self.take_changes();
         self.plan().await?;
-        self.check_new_databases().await?;
+        self.adopt_new_databases().await?;
         let is_scanning = self.scans.current().is_some();
         self.claim.set_scanned(!is_scanning);
         self.show_progress(n_waiting);
@@ -270,7 +286,7 @@ impl<'a> Importer<'a> {
         let (keys, next) = match (&server, self.copier.written_target(database)) {
             (Some(address), _) => self.copier.source.scan(address, database, cursor).await?,
             (None, Some(target)) => {
-                compare::scan(self.claim.cluster, target, cursor, &self.options.only).await?
+                self.claim.cluster.scan(target, cursor, &self.options.load.only).await?
             }
             (None, None) => (Vec::new(), None),
         };
@@ -284,7 +300,7 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Ends an import that does not follow its source.
+    /// Compares the two sides at the end of an import that does not follow its source.
     async fn finish(&mut self) -> Result<Summary, Error> {
         self.copier.source.require_complete_scan().await?;
         let mut summary = self.verify(Depth::Outline).await?;
@@ -295,11 +311,6 @@ impl<'a> Importer<'a> {
             summary = self.verify_everything().await?;
         }
         summary.source_had_writes = self.copier.source.n_writes > 0;
-        if let Some(mismatch) = summary.mismatch().filter(|_| !self.options.allow_differences) {
-            let remark = self.claim.cluster.eviction_remark(self.options.databases.targets()).await;
-            return Err(Error::ServerDiffers(mismatch + &remark));
-        }
-        self.claim.finish(&summary).await?;
         Ok(summary)
     }
 
@@ -311,7 +322,7 @@ impl<'a> Importer<'a> {
         source.refresh().await?;
         // The count includes the keys that are not selected and, on a replica, expiry.
         let is_primary = source.status.servers.iter().all(|it| it.info.primary.is_none());
-        if source.n_writes > n_writes && is_primary && !self.options.is_partial() {
+        if source.n_writes > n_writes && is_primary && !self.options.load.is_partial() {
             summary.difference.get_or_insert_with(|| "the source still has writes".to_owned());
         }
         Ok(summary)
@@ -334,7 +345,7 @@ impl<'a> Importer<'a> {
             Step::ReadOffsets => self.read_offsets().await?,
             Step::Offer => {
                 let summary = self.verify(Depth::Outline).await?;
-                self.progress.set_note("waiting for a --finish of this release".to_owned());
+                self.progress.set_note("ready to cut over".to_owned());
                 let is_quiet = || self.streams.n_writes() == n_writes;
                 return Ok(self.claim.offer(&summary, is_quiet).await?.then_some(summary));
             }
@@ -361,7 +372,7 @@ impl<'a> Importer<'a> {
         self.progress.set_phase("verifying", None);
         self.copy_libraries().await?;
         let skipped = self.copier.skip_list.count;
-        let is_all = self.options.only.is_all();
+        let is_all = self.options.load.only.is_all();
         let mut keys = if is_all { self.copier.source.status.n_keys() } else { 0 };
         let mut cluster_keys = 0;
         let mut difference = None;
@@ -408,7 +419,7 @@ impl<'a> Importer<'a> {
 
     fn show_progress(&self, n_waiting: usize) {
         let status = &self.copier.source.status;
-        let n_keys = self.options.only.is_all().then(|| status.n_keys());
+        let n_keys = self.options.load.only.is_all().then(|| status.n_keys());
         let (phase, total) = match self.scans.current() {
             Some(Scan { server: Some(_), .. }) => ("copying", n_keys),
             Some(_) => ("comparing", n_keys),

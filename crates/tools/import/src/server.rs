@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use bulk::load::{Admission, Kind};
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
 
-use crate::admission::Kind;
 use crate::adopt::Adoption;
 use crate::claim::Claim;
 use crate::connection::Settings;
@@ -36,14 +36,14 @@ pub async fn check_server(
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
     let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
-    progress.set_phase("checking", options.only.is_all().then(|| status.n_keys()));
+    progress.set_phase("checking", options.load.only.is_all().then(|| status.n_keys()));
     let (behavior, libraries) = (source.behavior().await?, source.function_libraries().await?);
-    let adoption = Adoption { behavior, libraries: &libraries.supported()?, options, progress };
-    let (survey, mut prefixes) = (adoption.survey(cluster).await?, Prefixes::default());
+    let adoption = Adoption { behavior, libraries: &libraries.supported()?, options };
+    let (survey, mut prefixes) = (adoption.survey(cluster, progress).await?, Prefixes::default());
     for item in libraries.unsupported {
         list.report(item)?;
     }
-    let (mut unmatched, mut n_keys) = (Unmatched::new(&options.only), 0);
+    let (mut unmatched, mut n_keys) = (Unmatched::new(&options.load.only), 0);
     for server in &status.servers {
         for &database in server.info.keys.keys() {
             let mut next = Some(Bytes::from("0"));
@@ -64,7 +64,7 @@ pub async fn check_server(
         evicted: source.n_evicted,
         missing_commands,
         plan: prefixes.complete(survey),
-        ..list.into_checked(if options.only.is_all() { status.n_keys() } else { n_keys })?
+        ..list.into_checked(if options.load.only.is_all() { status.n_keys() } else { n_keys })?
     })
 }
 
@@ -124,9 +124,12 @@ pub async fn import_server(
     warn_of_missing_commands(&mut source, progress).await?;
     let has_keys = |database| source.status.sum(|info| info.keys.get(&database).copied()) > 0;
     options.warn_of_empty_databases(has_keys, progress);
-    let kind = Kind::Server { overwrite: options.overwrite };
+    let kind = if options.follow { Kind::FollowedServer } else { Kind::Server };
     let claim = Claim::acquire(cluster, &url.address, kind, options, progress).await?;
-    let claim = claim.ok_or_else(|| Error::AlreadyFinished(url.address.clone()))?;
+    if claim.load.admission == Admission::AlreadyFinished {
+        claim.load.open().await?;
+        return Err(Error::AlreadyFinished(url.address.clone()));
+    }
     let work = async {
         // A resumed import must also copy the deletion of its last key.
         if claim.databases().is_empty() {
@@ -134,7 +137,9 @@ pub async fn import_server(
         }
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
-        Importer::new(source, &claim, list, options, progress).run().await
+        let mut importer = Importer::new(source, &claim, list, options);
+        claim.load.run(&mut importer).await?;
+        Ok(importer.summary)
     };
     claim.hold(Box::pin(work)).await
 }
@@ -162,8 +167,8 @@ pub(crate) async fn connect(url: &SourceUrl, options: &Options) -> Result<Source
         password,
         tls: options.tls.clone(),
         limits: options.limits,
-        databases: options.databases.clone(),
-        only: options.only.clone(),
+        databases: options.load.databases.clone(),
+        only: options.load.only.clone(),
     };
     Source::connect(&url.address, settings).await
 }

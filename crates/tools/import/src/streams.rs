@@ -25,7 +25,7 @@ pub(crate) struct Streams {
 
 impl Streams {
     pub(crate) fn new(options: &Options) -> Self {
-        let changes = Changes::new(options.databases.clone(), options.only.clone());
+        let changes = Changes::new(options.load.databases.clone(), options.load.only.clone());
         Self { changes: Arc::new(Mutex::new(changes)), by_address: BTreeMap::new() }
     }
 

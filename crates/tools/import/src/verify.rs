@@ -6,11 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use bulk::{Cluster, Progress};
+use bulk::{Cluster, Difference, Progress};
 use bytes::Bytes;
 
 use crate::compare::{self, Depth};
-use crate::difference::Difference;
 use crate::error::Error;
 use crate::read::{self, Fetched, Found};
 use crate::scans::Scan;
@@ -145,9 +144,7 @@ impl Verifier<'_> {
             let keys;
             (keys, *next) = match (&scan.server, settings.target(scan.database)) {
                 (Some(address), _) => self.source.scan(address, scan.database, cursor).await?,
-                (None, Some(target)) => {
-                    compare::scan(self.cluster, target, cursor, &settings.only).await?
-                }
+                (None, Some(target)) => self.cluster.scan(target, cursor, &settings.only).await?,
                 (None, None) => break,
             };
             all.extend(keys);

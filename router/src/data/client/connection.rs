@@ -351,6 +351,11 @@ impl Connection {
         matches!(self.sink, Sink::Pipeline(_))
     }
 
+    /// Whether they come from one that needs no order between different keys.
+    pub(crate) fn is_ordered_per_key(&self) -> bool {
+        matches!(&self.sink, Sink::Pipeline(pipeline) if pipeline.is_ordered_per_key)
+    }
+
     pub(super) fn submitted_bytes(&self) -> usize {
         if let Sink::Pipeline(pipeline) = &self.sink { pipeline.reply_bytes() } else { 0 }
     }

@@ -27,6 +27,8 @@ pub(crate) struct SubmittedPipeline {
     has_effects: bool,
     /// Who has sent the pipeline, unless the router has.
     pub(crate) caller: Option<Caller>,
+    /// Whether its sender needs no order between commands on different keys.
+    pub(crate) is_ordered_per_key: bool,
     submitter: Option<(oneshot::Sender<Result<Replies, RepliesTooLarge>>, Account)>,
 }
 
@@ -45,6 +47,7 @@ impl SubmittedPipeline {
             max_reply_bytes,
             has_effects: false,
             caller: None,
+            is_ordered_per_key: false,
             submitter,
         }
     }

@@ -49,6 +49,7 @@ pub struct HttpClient {
     https: Option<Arc<Pool>>,
     connect_timeout: Duration,
     authorization: Option<HeaderValue>,
+    preference: Option<&'static str>,
     max_response_bytes: usize,
 }
 
@@ -62,6 +63,7 @@ impl HttpClient {
             https: None,
             connect_timeout,
             authorization: None,
+            preference: None,
             max_response_bytes: MAX_RESPONSE_BYTES,
         }
     }
@@ -84,6 +86,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_authorization(self, authorization: HeaderValue) -> Self {
         Self { authorization: Some(authorization), ..self }
+    }
+
+    /// Makes the client send this `Prefer` header, which must be visible ASCII, with every request.
+    #[must_use]
+    pub fn with_preference(self, preference: &'static str) -> Self {
+        Self { preference: Some(preference), ..self }
     }
 
     /// Replaces the default limit on the size of a response body.
@@ -148,6 +156,9 @@ impl HttpClient {
             .map_err(|error| unreachable(&error))?;
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        }
+        if let Some(preference) = self.preference {
+            request.headers_mut().insert("prefer", HeaderValue::from_static(preference));
         }
         request.headers_mut().extend(PROGRAM.get().map(|name| (USER_AGENT, name.clone())));
         let response = self.pool(url)?.request(request).await;

@@ -20,6 +20,9 @@ pub const OFFSET_HEADER: &str = "ringkv-offset";
 /// The header of a page that gives the number of its keys. Scripts are not counted.
 pub const KEYS_HEADER: &str = "ringkv-keys";
 
+/// The `Prefer` header of a `POST /pipeline` that needs no order between different keys.
+pub const ORDER_PER_KEY: &str = "order=per-key";
+
 /// The default of [`SnapshotRequest::max_pause_ms`].
 pub const DEFAULT_PAUSE_MS: u64 = 250;
 

@@ -26,9 +26,7 @@ use crate::crypto::{Cipher, Hex256, NONCE_BYTES};
 use crate::loss::tests::lost;
 use crate::manifest::{Manifest, Settings, seal};
 use crate::policy::DAY_MS;
-use crate::{
-    BackupId, Defect, Error, Key, Lineage, Location, Retention, Selector, Storage, StorageOptions,
-};
+use crate::{BackupId, Defect, Error, Key, Lineage, Retention, Selector, Storage};
 
 pub(super) fn id(unix_ms: u64) -> BackupId {
     BackupId::new(unix_ms, 0).unwrap()
@@ -71,9 +69,7 @@ async fn put_segment(storage: &Storage, id: BackupId) -> Segment {
 
 /// Stores a point for each of the days 1 to 6. The first and the fourth have a new base.
 async fn six_days() -> (TempDir, Storage, Vec<RestorePoint>) {
-    let dir = tempfile::tempdir().unwrap();
-    let location = Location::Directory(dir.path().into());
-    let storage = Storage::new(location, &StorageOptions::default()).unwrap();
+    let builder::Builder { dir, storage, .. } = builder::Builder::new();
     let mut points = Vec::new();
     for day in 1..=6 {
         let started_ms = if day < 4 { 0 } else { 3 * DAY_MS };
@@ -101,8 +97,7 @@ async fn six_days() -> (TempDir, Storage, Vec<RestorePoint>) {
             shards: vec![shard],
             lost_logs: None,
         };
-        let file = seal(&point, None).unwrap();
-        storage.put(&source().archive().point(&name), file.into()).await.unwrap();
+        store(&storage, &[&point]).await;
         points.push(point);
     }
     (dir, storage, points)

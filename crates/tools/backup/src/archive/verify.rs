@@ -1,7 +1,6 @@
 //! Shell. Reads the files of restore points completely, and checks them.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use bulk::Progress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -9,11 +8,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use super::catalog::{Archive, MAX_CONCURRENT_FILES, paths};
 use super::damage::{self, Fault};
 use super::names::{ArchivePath, PointName};
-use super::segment::Segment;
 use super::select::find;
 use super::timeline::Periods;
 use crate::catalog::Selector;
-use crate::crypto::{Cipher, Key};
+use crate::crypto::Key;
 use crate::error::{Defect, Error};
 use crate::storage::Storage;
 
@@ -43,8 +41,12 @@ pub async fn verify(
         let Some((archive, id)) = find(storage, id).await? else { return Ok(Vec::new()) };
         progress.set_phase("verifying the restore point", None);
         let (recipe, cipher) = archive.recipe(id, key).await?;
-        let n_bytes = read(&archive, recipe.files(), cipher.as_ref(), progress).await?;
-        return Ok(vec![Verified { path: archive.path, n_points: 1, n_bytes }]);
+        let mut segments = pin!(archive.read_all(recipe.files(), cipher.as_ref()));
+        while let Some(loaded) = segments.try_next().await? {
+            progress.add(0, loaded.segment.raw_bytes);
+        }
+        let n_bytes = recipe.files().map(|(_, segment)| segment.bytes).sum();
+        return Ok(vec![Verified { path: archive.path.clone(), n_points: 1, n_bytes }]);
     }
     let mut archives = Vec::new();
     for path in paths(storage).await? {
@@ -141,20 +143,4 @@ async fn read_new(
         }
     }
     Ok((n_bytes, faults))
-}
-
-/// Returns the stored size of the segments.
-async fn read<'a>(
-    archive: &'a Archive<'_>,
-    files: impl Iterator<Item = (u64, &'a Segment)>,
-    cipher: Option<&'a Arc<Cipher>>,
-    progress: &Progress,
-) -> Result<u64, Error> {
-    let mut n_bytes = 0;
-    let mut segments = pin!(archive.read_all(files, cipher));
-    while let Some(loaded) = segments.try_next().await? {
-        progress.add(0, loaded.segment.raw_bytes);
-        n_bytes += loaded.segment.bytes;
-    }
-    Ok(n_bytes)
 }

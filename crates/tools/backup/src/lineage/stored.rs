@@ -93,10 +93,16 @@ pub(crate) async fn record_shard_restore(
         return set(cluster, &restoration_key(), restored, Some("NX")).await;
     }
     // Another cluster lacks the keys of the other shards.
-    let snapshot = cluster.snapshot_for_restore(max_pause).await?;
-    let is_same_cluster = snapshot.info().cluster_id == backup.cluster_id;
-    snapshot.close().await;
+    let is_same_cluster = identify(cluster, max_pause).await?.cluster_id == backup.cluster_id;
     if is_same_cluster { record_restore(cluster, backup.id).await } else { Ok(()) }
+}
+
+/// The identity, the colocation and the losses of a cluster, which may be in use or restoring.
+pub(crate) async fn identify(cluster: &Cluster, pause: Duration) -> Result<ClusterSnapshot, Error> {
+    let snapshot = cluster.snapshot_for_restore(pause).await?;
+    let info = snapshot.info().clone();
+    snapshot.close().await;
+    Ok(info)
 }
 
 /// The ID of the lineage in which the cluster's data was last backed up.

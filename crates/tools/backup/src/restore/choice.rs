@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use bulk::{Cluster, DatabaseMap, Progress};
+use bulk::load::{Admission, Kind, Load, Options, Origin, Target};
+use bulk::{Cluster, Progress};
 use resp::redis::DATABASES;
+use ring::DatabaseSet;
 use shard_api::{AcceptedLoss, ClusterSnapshot};
 use shell::clock::{Clock as _, SystemClock};
 
-use super::target::{Source, Step, Target};
-use super::{MAX_PAUSE, MAX_PAUSE_IN_USE, Restored, check, load, observe, observe_unless_merging};
+use super::{MAX_PAUSE_IN_USE, Restored, colocate, run};
 use crate::archive::{self, Chosen, Moment, Scratch, Selection, Wanted};
 use crate::catalog::{self, Selector};
 use crate::crypto::Key;
 use crate::error::{Error, StorageProblem};
-use crate::lineage::stored;
+use crate::layout::BackupId;
+use crate::lineage::stored::{self, identify};
 use crate::location::Location;
 use crate::policy::{self, Listed, State};
 use crate::storage::Storage;
@@ -29,25 +31,25 @@ pub struct RestoreOptions {
     pub scratch: Scratch,
     /// The key of an encrypted backup.
     pub key: Option<Key>,
-    /// Glob patterns. If there are any, only keys that match one are restored, and no scripts.
-    pub only: Vec<Vec<u8>>,
+    /// The keys to restore, and how to treat what the cluster has. With `only`, no script is
+    /// restored, and no library unless `replace_libraries` is set.
+    pub load: Options,
     /// Restores only what the shard with this name held at the time of the backup.
     pub shard: Option<String>,
-    /// Whether the backup's keys replace existing ones.
-    pub overwrite: bool,
     /// Whether keys get the TTLs that they had at the time of the backup. Requires `only`.
     pub resume_ttls: bool,
-    /// Whether the backup's function libraries replace existing ones, whatever else is selected.
-    pub replace_libraries: bool,
-    /// The databases to restore, and their numbers in the cluster.
-    pub databases: DatabaseMap,
     /// Whether a database that was colocated must not be spread out.
     pub require_colocation: bool,
 }
 
 impl RestoreOptions {
-    pub(super) const fn is_merge(&self) -> bool {
-        self.overwrite || !self.only.is_empty() || self.shard.is_some()
+    pub(super) fn is_merge(&self) -> bool {
+        self.load.overwrite || !self.load.only.is_all() || self.shard.is_some()
+    }
+
+    /// Whether the patterns match any key.
+    pub(super) fn has_all_names(&self) -> bool {
+        self.load.only.is_all() || self.load.only.iter().any(|it| it == "*")
     }
 }
 
@@ -61,9 +63,14 @@ pub async fn restore(
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
-    let target = observe_unless_merging(cluster, options).await?;
-    let pinned = target.as_ref().and_then(Target::pinned);
-    let is_selected = |database: &u8| options.databases.target((*database).into()).is_some();
+    let Options { databases, only, replace_libraries, .. } = &options.load;
+    let pinned = match options.is_merge() {
+        true => None,
+        false => {
+            Target::observe(cluster, &options.load).await?.pinned().and_then(|id| id.parse().ok())
+        }
+    };
+    let is_selected = |database: &u8| databases.target((*database).into()).is_some();
     let own = match options.selector {
         Selector::Unspecified | Selector::Latest => Box::pin(own_name(cluster, storage)).await?,
         Selector::Id(_) => None,
@@ -82,13 +89,14 @@ pub async fn restore(
         moment: options.moment,
         pinned,
         databases: (0..DATABASES).filter(is_selected).collect(),
-        has_all_databases: options.databases.is_all(),
+        has_all_databases: databases.is_all(),
         is_merge: options.is_merge(),
     };
-    let selection = Selection::new(wanted.databases, &options.only, options.replace_libraries);
+    let patterns = Vec::from_iter(only.iter().map(|it| it.to_vec()));
+    let selection = Selection::new(wanted.databases, &patterns, *replace_libraries);
     let chosen = Box::pin(archive::select(storage, cluster, wanted, progress)).await?;
     let state = chosen.describe(storage).await?;
-    let restored = Box::pin(run(cluster, storage, chosen, target, &selection, options, progress));
+    let restored = Box::pin(load(cluster, storage, chosen, &selection, options, progress));
     let restored = restored.await;
     // A lost shard may have had no keys.
     let is_repair = match &restored {
@@ -106,38 +114,37 @@ pub async fn restore(
     restored
 }
 
-async fn run(
+async fn load(
     cluster: &Cluster,
     storage: &Storage,
     chosen: Chosen<'_>,
-    target: Option<Target>,
     selection: &Selection,
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
+    let kind = if options.is_merge() { Kind::Merge } else { Kind::Restore };
+    let admit = async |id: BackupId| {
+        let origin = Origin::new(kind, &id.to_string(), &options.load, DatabaseSet::ALL);
+        Box::pin(Load::admit(cluster, origin, &options.load, progress)).await
+    };
     let (archive, id) = match chosen {
         Chosen::Backup(path) => {
-            return load(cluster, storage, &path, false, target, options, progress).await;
+            return run(&admit(path.id).await?, storage, &path, false, options).await;
         }
         Chosen::Point(archive, id) => (archive, id),
     };
     // A refusal must not wait for the replay, during which the cluster may also change.
-    let source = Source { id, databases: &options.databases };
-    let step = target.map(|it| it.step(source)).transpose().map_err(Error::Target)?;
-    let key = options.key.as_ref();
-    if options.require_colocation && step != Some(Step::AlreadyFinished) {
+    let (early, key) = (admit(id).await?, options.key.as_ref());
+    if options.require_colocation && early.admission != Admission::AlreadyFinished {
         let sources = archive.colocated_databases(id, key).await?;
-        let max_pause = if step == Some(Step::Write) { MAX_PAUSE } else { MAX_PAUSE_IN_USE };
-        // Warnings are left to the check after the replay.
-        Box::pin(check::colocation(cluster, sources, options, max_pause, &Progress::new())).await?;
+        Box::pin(colocate(&early, options.load.databases.targets_of(sources), options)).await?;
     }
     let shard = options.shard.as_deref();
     let rebuild = archive::rebuild(archive, id, key, selection, shard, &options.scratch, progress);
     let rebuilt = Box::pin(rebuild).await?;
-    let target = observe_unless_merging(cluster, options).await?;
-    let omits_keys = rebuilt.omits_keys;
-    let run = load(cluster, &rebuilt.storage, &rebuilt.path, omits_keys, target, options, progress);
-    Ok(Restored { is_point: true, ..run.await? })
+    let load = admit(rebuilt.path.id).await?;
+    let restored = run(&load, &rebuilt.storage, &rebuilt.path, rebuilt.omits_keys, options);
+    Ok(Restored { is_point: true, ..restored.await? })
 }
 
 /// Records which of the cluster's losses the restore of `state` has made up for.
@@ -146,12 +153,11 @@ async fn record_repairs(
     state: &Listed,
     options: &RestoreOptions,
 ) -> Result<(), Error> {
-    let has_all_keys = options.only.is_empty() || options.only.iter().any(|it| it == b"*");
-    let is_whole = has_all_keys && options.databases.is_all();
+    let is_whole = options.has_all_names() && options.load.databases.is_all();
     let Some(record) = state.complete().filter(|_| is_whole).map(|it| it.record()) else {
         return Ok(());
     };
-    let now = identify(cluster).await?;
+    let now = identify(cluster, MAX_PAUSE_IN_USE).await?;
     let is_repaired = |loss: &&AcceptedLoss| {
         let has_keys = !record.losses.iter().flatten().any(|it| it == *loss);
         let is_selected = options.shard.as_ref().is_none_or(|shard| *shard == loss.shard);
@@ -163,14 +169,6 @@ async fn record_repairs(
         stored::record_repair(cluster, loss, now.created_at_ms).await?;
     }
     Ok(())
-}
-
-/// The identity and the losses of a cluster, which may be in use or restoring.
-async fn identify(cluster: &Cluster) -> Result<ClusterSnapshot, Error> {
-    let snapshot = cluster.snapshot_for_restore(MAX_PAUSE_IN_USE).await?;
-    let info = snapshot.info().clone();
-    snapshot.close().await;
-    Ok(info)
 }
 
 /// All backups, and the newest point of each archive as of a Unix time.
@@ -187,7 +185,8 @@ async fn own_name(cluster: &Cluster, storage: &Storage) -> Result<Option<String>
         return Ok(None);
     }
     // Without the name, an ambiguous selection is refused, and any other needs no snapshot.
-    let Ok(ClusterSnapshot { cluster_name: name, .. }) = identify(cluster).await else {
+    let Ok(ClusterSnapshot { cluster_name: name, .. }) = identify(cluster, MAX_PAUSE_IN_USE).await
+    else {
         return Ok(None);
     };
     Ok(names.contains(&name).then_some(name).flatten())
@@ -202,7 +201,8 @@ pub async fn has_nothing_to_restore(cluster: &Cluster, storage: &Storage) -> Res
     if !catalog::is_unused(storage).await? {
         return Ok(false);
     }
-    observe(cluster, &DatabaseMap::default()).await?.require_settled().map_err(Error::Target)?;
+    let target = Target::observe(cluster, &Options::default()).await?;
+    target.require_settled().map_err(bulk::Error::from)?;
     Ok(true)
 }
 
@@ -221,7 +221,8 @@ pub async fn require_no_backup(cluster: &Cluster, storage: &Storage) -> Result<(
     if states.iter().all(|it| it.state == State::Unfinished) {
         return Ok(());
     }
-    let ClusterSnapshot { cluster_id, cluster_name, .. } = identify(cluster).await?;
+    let ClusterSnapshot { cluster_id, cluster_name, .. } =
+        identify(cluster, MAX_PAUSE_IN_USE).await?;
     let Some(newest) = policy::newest_of(&states, &cluster_id, cluster_name.as_deref()) else {
         return Ok(());
     };

@@ -19,39 +19,55 @@ fn server() -> Behavior {
     }
 }
 
-fn in_use() -> Destination {
-    Destination { is_empty: false, ..Destination::new_cluster() }
+/// A cluster that has keys, but not in these databases.
+fn in_use(changeable: &str) -> Destination {
+    Destination { changeable: set(changeable), ..Destination::new_cluster() }
+}
+
+fn plan(source: &Behavior, cluster: &Destination) -> Plan {
+    source.plan(cluster, &Configuration::default()).0
 }
 
 fn changes(source: &Behavior, cluster: &Destination) -> String {
-    let changes = source.plan(cluster, false).unwrap().changes.into_iter();
-    let changes = changes.map(|(it, value)| format!("{it}={}", (it.setting.format)(value)));
+    let plan = plan(source, cluster);
+    assert_eq!(plan.conflicts, []);
+    let changes = plan
+        .changes
+        .iter()
+        .map(|it| format!("{}={}", it.target, (it.target.setting.format)(it.value)));
     Vec::from_iter(changes).join(" ")
 }
 
 fn warnings(source: &Behavior) -> String {
-    source.plan(&in_use(), false).unwrap().warnings.join("\n")
+    plan(source, &in_use("2")).warnings.join("\n")
+}
+
+/// The warnings of an import with `--keep-settings`.
+fn warnings_instead(plan: Plan) -> String {
+    let options = bulk::load::Options { keep_settings: true, ..Default::default() };
+    let progress = bulk::Progress::new();
+    assert_eq!(plan.approve(&options, &progress).unwrap(), []);
+    progress.reading().warnings.join("\n")
 }
 
 #[test]
 fn only_the_selected_databases_change_in_a_cluster_that_is_in_use() {
-    assert_eq!([changes(&server(), &in_use()), warnings(&server())], ["", ""]);
+    assert_eq!([changes(&server(), &in_use("2")), warnings(&server())], ["", ""]);
     let source = Behavior { has_json: false, flags: Some(b"Ex".into()), ..server() };
     let new = Destination::new_cluster();
     assert_eq!(changes(&source, &new), "json-documents=no notify-keyspace-events=xE");
-    let mut cluster = in_use();
+    let mut cluster = in_use("2");
     assert_eq!(changes(&source, &cluster), "json-documents@2=no notify-keyspace-events@2=xE");
     cluster.values.0.insert(NOTIFICATIONS.name.to_owned(), "gK".to_owned());
     assert_eq!(changes(&source, &cluster), "json-documents@2=no notify-keyspace-events@2=gxKE");
 
-    let plan = source.plan(&cluster, true).unwrap();
-    assert!(plan.changes.is_empty());
-    assert!(plan.warnings[0].ends_with("CONFIG SET json-documents@2 'no'"), "{plan:?}");
+    let text = warnings_instead(plan(&source, &cluster));
+    assert!(text.contains("run CONFIG SET json-documents@2 'no'"), "{text}");
 }
 
 #[test]
 fn the_selected_databases_answer_cluster_like_the_source() {
-    let mut cluster = Destination { answering: DatabaseSet::ALL - set("2,3"), ..in_use() };
+    let mut cluster = Destination { answering: DatabaseSet::ALL - set("2,3"), ..in_use("0,1,2") };
     cluster.values.insert(&STANDALONE, set("2,3").bits().into());
     let standalone = Behavior { selected: set("0,1,2"), ..server() };
     assert_eq!(changes(&standalone, &cluster), "standalone-databases=0,1,2,3");
@@ -62,22 +78,21 @@ fn the_selected_databases_answer_cluster_like_the_source() {
     // The routers' option overrides the list.
     cluster.answering = DatabaseSet::EMPTY;
     assert_eq!(changes(&standalone, &cluster), "");
-    let refused = clustered.plan(&cluster, false);
-    assert!(matches!(refused, Err(Error::Settings(Conflict::Discovery(_)))), "{refused:?}");
+    assert_eq!(plan(&clustered, &cluster).conflicts, [Conflict::Discovery(set("0,1,2"))]);
 }
 
 #[test]
 fn a_database_with_other_keys_gets_flags_but_keeps_its_behavior() {
-    let cluster = Destination { shared: set("0,2"), ..in_use() };
+    let cluster = in_use("");
     let source = Behavior { flags: Some(b"Ex".into()), selected: set("0,2"), ..server() };
     assert_eq!(changes(&source, &cluster), "notify-keyspace-events@2=xE");
     for (source, name) in [
         (Behavior { has_json: false, ..server() }, DOCUMENTS.name),
         (Behavior { is_cluster: true, ..server() }, STANDALONE.name),
     ] {
-        let refused = source.plan(&cluster, false).unwrap_err();
+        let conflicts = plan(&source, &cluster).conflicts;
         assert!(
-            matches!(refused, Error::Settings(Conflict::Shared { setting, .. }) if setting == name)
+            matches!(conflicts[..], [Conflict::InUse(_, it)] if it.target.setting.name == name)
         );
     }
 }
@@ -100,9 +115,9 @@ fn a_database_must_not_evict_what_the_source_keeps() {
     ] {
         let source = Behavior { policy: policy.map(str::to_owned), ..server() };
         let evictions = eviction.map(|it| (2, it)).into_iter().chain([(3, AllKeys)]).collect();
-        let cluster = Destination { evictions, ..in_use() };
-        assert_eq!(source.plan(&cluster, false).is_err(), fails, "{policy:?}, {eviction:?}");
-        let text = source.plan(&cluster, true).unwrap().warnings.concat();
+        let (plan, _) = source.plan(&in_use("2"), &Configuration { evictions, users: None });
+        assert_eq!(!plan.conflicts.is_empty(), fails, "{policy:?}, {eviction:?}");
+        let text = warnings_instead(plan);
         assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{text}");
     }
 }
@@ -120,7 +135,7 @@ fn users_unknown_flags_refusals_and_the_dialect_are_named() {
         "user shop on #5e88 ~shop:* +@all",
     ];
     source.add_replies(&array(&[NOTIFICATIONS.name, "Exo"]), &array(&users));
-    assert_eq!(changes(&source, &in_use()), "notify-keyspace-events@2=xE");
+    assert_eq!(changes(&source, &in_use("2")), "notify-keyspace-events@2=xE");
     let text = warnings(&source);
     assert!(text.contains("imported: \"shop\";") && !text.contains("5e88"), "{text}");
     assert!(text.contains("flags \"o\"") && text.contains("Valkey's JSON"), "{text}");
@@ -129,7 +144,7 @@ fn users_unknown_flags_refusals_and_the_dialect_are_named() {
 
     source.users = Some((0..=MAX_USERS).map(|it| format!("user {it} on").into()).collect());
     assert!(warnings(&source).contains("and 981 more;"));
-    assert_eq!(source.survey(Plan::default()).users.unwrap().len(), MAX_USERS);
+    assert_eq!(source.survey(&Plan::default(), None, false).users.unwrap().len(), MAX_USERS);
     source.add_replies(&array(&[]), &Reply::Error("NOPERM".to_owned()));
     let text = warnings(&source);
     assert!(text.contains("refuses CONFIG GET") && text.contains("refuses ACL LIST"), "{text}");

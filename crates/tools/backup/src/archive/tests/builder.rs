@@ -14,12 +14,11 @@ use store::{
 use tempfile::TempDir;
 use transactions::{Stored, Write};
 
-use super::{name, put, source};
+use super::{name, put, source, store};
 use crate::archive::names::PointName;
 use crate::archive::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
 use crate::archive::segment::{self, Segment};
 use crate::crypto::NONCE_BYTES;
-use crate::manifest::seal;
 use crate::{BackupId, Location, Storage, StorageOptions};
 
 pub(super) const INTERVAL_MS: u64 = 5_000;
@@ -148,8 +147,7 @@ impl Builder {
             shards: listed,
             lost_logs: None,
         };
-        let file = seal(&point, None).unwrap();
-        self.storage.put(&source().archive().point(&name), file.into()).await.unwrap();
+        store(&self.storage, &[&point]).await;
         self.points.push(point);
         name.id
     }

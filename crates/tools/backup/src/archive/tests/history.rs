@@ -10,7 +10,6 @@ use crate::BackupId;
 use crate::archive::Effect::{self, Created, Deleted, Flushed, Lost, Written};
 use crate::archive::{HistoryQuery, KeyChange, history};
 use crate::loss::tests::lost;
-use crate::manifest::seal;
 
 /// Adds a point at which one shard owns the whole ring.
 async fn point(archive: &mut Builder, owner: usize, logs: &[&[Change]]) {
@@ -112,8 +111,7 @@ async fn a_loss_that_ends_a_lineage_names_the_last_point_of_the_old_archive() {
     first.name = super::name(2 * INTERVAL_MS, 0, 1);
     // Another shard has taken over the ranges.
     first.shards[0].name = "kv-1".to_owned();
-    let path = first.source.archive().point(&first.name);
-    archive.storage.put(&path, seal(&first, None).unwrap().into()).await.unwrap();
+    super::store(&archive.storage, &[&first]).await;
 
     let query = HistoryQuery { database: 0, name: "key".into(), since_ms: 0 };
     let found = history(&archive.storage, &query, None, &Progress::new()).await.unwrap();

@@ -28,13 +28,8 @@ const TRANSACTION_EXPIRY_MS: u64 = 1 << 42;
 /// The items of each database and name.
 type Contents = BTreeMap<(u32, Vec<u8>), Vec<Item>>;
 
-async fn contents(
-    storage: &Storage,
-    id: BackupId,
-    selection: &Selection,
-    cache: Option<PathBuf>,
-) -> Contents {
-    shard_contents(storage, id, selection, None, cache).await
+async fn contents(storage: &Storage, id: BackupId, selection: &Selection) -> Contents {
+    shard_contents(storage, id, selection, None, None).await
 }
 
 async fn shard_contents(
@@ -88,7 +83,7 @@ async fn compare(
     };
     let mut expected = whole.clone();
     expected.retain(|place, _| is_selected(place));
-    let mut found = contents(storage, id, &select(database, name), None).await;
+    let mut found = contents(storage, id, &select(database, name)).await;
     // An intent is replayed whole, and the restore passes over the other keys that it writes.
     found.retain(|place, items| is_selected(place) || !items.iter().all(is_from_transaction));
     assert_eq!(found, expected, "database {database}, key {name:?}");
@@ -164,7 +159,7 @@ async fn a_selection_equals_the_whole_point_through_rescaling_and_transactions()
         }
         let round = 1 + seed as usize % 2;
         let id = ids[round];
-        let whole = contents(&archive.storage, id, &Selection::All, None).await;
+        let whole = contents(&archive.storage, id, &Selection::All).await;
         for database in [0, 1, COLOCATED] {
             for name in [None, Some(NAMES[random.below(5)]), Some(NAMES[5 + random.below(3)])] {
                 n_compared += compare(&archive.storage, id, &whole, database, name).await;
@@ -195,7 +190,7 @@ async fn a_selection_has_the_pages_of_its_collections_in_an_archive_of_format_1(
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/archive-1");
     let storage = Storage::new(Location::Directory(fixture), &StorageOptions::default()).unwrap();
     let id = list(&storage).await.unwrap()[0].intervals[0].last;
-    let whole = contents(&storage, id, &Selection::All, None).await;
+    let whole = contents(&storage, id, &Selection::All).await;
     for (database, name, n_keys) in [(0, None, 6), (1, None, 1), (0, Some("ranks"), 1)] {
         assert_eq!(compare(&storage, id, &whole, database, name).await, n_keys);
     }
@@ -215,7 +210,7 @@ async fn a_key_or_a_shard_needs_no_other_shard_and_the_cache_gets_the_whole_poin
     let cached = shard_contents(&archive.storage, id, &selection, Some("kv-0"), cache).await;
     assert_eq!(cached.len(), 2);
     archive.delete(archive.points[0].shards[1].base_pages.iter().flatten());
-    assert_eq!(contents(&archive.storage, id, &selection, None).await.len(), 1);
+    assert_eq!(contents(&archive.storage, id, &selection).await.len(), 1);
     let shard = shard_contents(&archive.storage, id, &Selection::All, Some("kv-0"), None).await;
     assert_eq!(shard.len(), 1);
 }

@@ -1,49 +1,59 @@
-//! Pure. Decides how a key in the cluster differs from the source.
+//! Pure. Decides how a key in the cluster differs from its source.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rdb::{HashField, StreamItem, Value};
+use rdb::{Entry, HashField, StreamItem, Value};
 
 /// A TTL is copied as the time that remains, so expiry times differ by the latency of the copy.
 const MAX_EXPIRY_DIFFERENCE_MS: u64 = 2_000;
 /// A key that has no more time left on one side may have expired on the other.
-const EXPIRY_MARGIN_MS: u64 = 10_000;
+pub(super) const EXPIRY_MARGIN_MS: u64 = 10_000;
 
 /// How a key in the cluster differs from the source, from the slightest difference up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Difference {
+pub enum Difference {
     /// It is about to expire, and may have done so on one side.
     Expiry,
     /// Only in its TTL. Besides a write, a slow copy can cause that.
     Ttl,
+    /// Only the source has it.
     Missing,
+    /// Only the cluster has it.
     Extra,
+    /// In its type or its value, or in whether it has a TTL.
     Value,
 }
 
 impl Difference {
-    pub(crate) fn describe(self, database: u32, key: &Bytes) -> String {
+    /// Says this of a key in one of the cluster's databases.
+    pub fn describe(self, database: u32, key: &Bytes) -> String {
         let what = match self {
             Self::Expiry | Self::Ttl => "has another TTL at the source",
             Self::Missing => "is only at the source",
             Self::Extra => "is only in the cluster",
             Self::Value => "has another value at the source",
         };
-        format!("key {} of database {database} {what}", bulk::escape_key(key))
+        format!("key {} of database {database} {what}", crate::escape_key(key))
     }
 }
 
 /// How long a key exists on one side.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Lifetime {
+pub(super) enum Lifetime {
     Absent,
     /// Until this time, in Unix milliseconds.
     Until(u64),
     Forever,
 }
 
-pub(crate) fn classify(
+impl From<Option<u64>> for Lifetime {
+    fn from(expiry_ms: Option<u64>) -> Self {
+        expiry_ms.map_or(Self::Forever, Self::Until)
+    }
+}
+
+pub(super) fn classify(
     at_source: Lifetime,
     in_cluster: Lifetime,
     is_same_value: bool,
@@ -64,8 +74,23 @@ pub(crate) fn classify(
     }
 }
 
+/// Combines the difference in a key's value with that in its lifetime.
+pub(super) fn conclude(
+    entry: &Entry,
+    in_value: Option<Difference>,
+    in_cluster: Lifetime,
+    now_ms: u64,
+) -> Option<Difference> {
+    match (in_cluster, in_value) {
+        // If the last field has expired on one side, so has the key.
+        (Lifetime::Absent, _) => classify(entry.end_ms().into(), in_cluster, false, now_ms),
+        (_, Some(Difference::Value)) => classify(entry.expiry_ms.into(), in_cluster, false, now_ms),
+        _ => classify(entry.expiry_ms.into(), in_cluster, true, now_ms).max(in_value),
+    }
+}
+
 /// Compares the source's value with the one that is `stored` in the cluster.
-pub(crate) fn compare_values(
+pub(super) fn compare_values(
     value: &Value,
     stored: Option<&Value>,
     now_ms: u64,
@@ -79,9 +104,8 @@ pub(crate) fn compare_values(
     if at_source.is_empty() {
         return Some(Difference::Value);
     }
-    let lifetime = |field: Option<&HashField>| {
-        field.map_or(Lifetime::Absent, |it| it.expiry_ms.map_or(Lifetime::Forever, Lifetime::Until))
-    };
+    let lifetime =
+        |field: Option<&HashField>| field.map_or(Lifetime::Absent, |it| it.expiry_ms.into());
     let mut worst = None;
     for name in at_source.keys().chain(in_cluster.keys()) {
         let [one, other] = [&at_source, &in_cluster].map(|fields| fields.get(name));
@@ -95,7 +119,7 @@ pub(crate) fn compare_values(
 }
 
 /// The fields of a hash by name. Any other value has none.
-pub(crate) fn fields_of(value: Option<&Value>) -> BTreeMap<Bytes, HashField> {
+pub(super) fn fields_of(value: Option<&Value>) -> BTreeMap<Bytes, HashField> {
     let fields = match value {
         Some(Value::Hash(fields)) => fields.iter().cloned().map(HashField::from).collect(),
         Some(Value::ExpiringHash(fields)) => fields.clone(),
@@ -106,7 +130,7 @@ pub(crate) fn fields_of(value: Option<&Value>) -> BTreeMap<Bytes, HashField> {
 
 /// Sorts what has no order. Leaves out a stream's consumers and the times and counts of its
 /// deliveries, which Redis changes without telling its replicas.
-pub(crate) fn normalized(mut value: Value) -> Value {
+fn normalized(mut value: Value) -> Value {
     match &mut value {
         Value::String(_) | Value::List(_) | Value::Json(_) => {}
         Value::Hash(fields) => fields.sort_unstable(),

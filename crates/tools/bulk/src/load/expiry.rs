@@ -6,12 +6,12 @@ use rdb::{Item, Part};
 
 /// When the elements so far of each unfinished collection expire, by its database and key.
 #[derive(Debug, Default)]
-pub struct HashExpiries(BTreeMap<(u32, Vec<u8>), Option<u64>>);
+pub(super) struct HashExpiries(BTreeMap<(u32, Vec<u8>), Option<u64>>);
 
 impl HashExpiries {
     /// If `item` completes a hash without a live field, makes the key itself expired. The parts of
     /// each key must be passed in order. Returns when all of them expire, in Unix milliseconds.
-    pub fn mark_if_expired(&mut self, item: &mut Item, now_ms: u64) -> Option<u64> {
+    pub(super) fn mark_if_expired(&mut self, item: &mut Item, now_ms: u64) -> Option<u64> {
         let (end_ms, entry) = match item {
             Item::Entry(entry) => (entry.end_ms(), entry),
             Item::Part(Part { entry, is_last, .. }) => {
