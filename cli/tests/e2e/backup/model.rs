@@ -1,6 +1,7 @@
 //! Restores generated histories in each documented way. Exit status 0 must always mean that the
 //! result equals the model's, and a state that was asked for by its ID or time must be restorable.
 
+mod contents;
 mod history;
 
 use std::fs;
@@ -11,12 +12,15 @@ use e2e::archiver::Archiver;
 use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::random::Random;
-use e2e::resp::Reply;
 use e2e::scenario;
-use futures_util::future::try_join_all;
-use tempfile::TempDir;
+use futures_util::future::{try_join, try_join_all};
+use tempfile::{NamedTempFile, TempDir};
 
-use self::history::{DATABASES, Data, LIMITED_DATABASE, Model, Reaction, Step, renumbered};
+use self::contents::require_equal;
+use self::history::{
+    DATABASES, Data, Item, LIMITED_DATABASE, Model, RENAMED, Reaction, Step, USERS, part,
+    renumbered,
+};
 use super::{backup, restore, text};
 
 /// Selects other histories than those from seed 0 on.
@@ -57,6 +61,9 @@ struct World {
     n_shards: usize,
     /// Has the same limit as the source, and is emptied before each restore.
     target: LocalCluster,
+    /// Whether the target has had stored users, so that a restore adds one only by name.
+    has_had_users: bool,
+    users_file: NamedTempFile,
     location: TempDir,
     scratch: TempDir,
     archiver: Option<Archiver>,
@@ -69,16 +76,16 @@ struct World {
 
 impl World {
     async fn start(random: Random) -> anyhow::Result<Self> {
-        let start = |n_shards| {
-            let mut options = Options::shards(n_shards);
-            options.extra_args.push(format!("--max-database-bytes={LIMITED_DATABASE}=1MiB"));
-            LocalCluster::start(options)
-        };
+        // Only a cluster with a users file or a password can store users.
+        let users_file = NamedTempFile::new()?;
+        fs::write(&users_file, "user default on nopass ~* &* +@all")?;
         Ok(Self {
             random,
-            source: start(3).await?,
+            source: start_cluster(3, &users_file).await?,
             n_shards: 3,
-            target: start(1).await?,
+            target: start_cluster(1, &users_file).await?,
+            has_had_users: false,
+            users_file,
             location: tempfile::tempdir()?,
             scratch: tempfile::tempdir()?,
             archiver: None,
@@ -107,25 +114,25 @@ impl World {
                 self.restore_newest(&[]).await?;
             }
             Step::Loss(reaction) => self.lose_shard(reaction).await?,
+            Step::Rename => self.rename().await?,
             Step::Fill => self.fill().await?,
         }
         self.await_point().await?;
+        if self.has_had_users && self.random.once_in(3) {
+            (self.target, self.has_had_users) = (start_cluster(1, &self.users_file).await?, false);
+        }
         if let Step::Flush(database) = step {
             self.undo_flush(database).await?;
         }
         self.restore_newest(&[]).await?;
         self.restore_newest(&["--at=latest"]).await?;
-        self.restore_chosen(step == Step::Fill).await
+        self.restore_chosen(matches!(step, Step::Rename | Step::Fill)).await
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
         let mut client = self.source.client().await?;
         for (key, value) in history::changes(&mut self.random) {
-            client.require(&format!("SELECT {}", key.0), "OK").await?;
-            match &value {
-                Some(value) => client.require(&format!("SET {} {value}", key.1), "OK").await?,
-                None => drop(client.words(&format!("DEL {}", key.1)).await?),
-            }
+            contents::write(&mut client, &key, value.as_ref()).await?;
             self.model.change(&key, value.as_ref());
         }
         Ok(())
@@ -139,12 +146,31 @@ impl World {
         client.require("FLUSHDB", "OK").await
     }
 
+    async fn rename(&mut self) -> anyhow::Result<()> {
+        let (key, list) =
+            ((DATABASES[0], RENAMED.to_owned()), history::large_list(&mut self.random));
+        let mut client = self.source.client().await?;
+        contents::write(&mut client, &key, Some(&list)).await?;
+        self.model.change(&key, Some(&list));
+        let renames = async {
+            for (from, to) in [("", "-1"), ("-1", "-2"), ("-2", "")] {
+                client.require(&format!("RENAME {RENAMED}{from} {RENAMED}{to}"), "OK").await?;
+            }
+            Ok(())
+        };
+        let (saved, ()) = try_join(self.backup().json(), renames).await?;
+        let options = [&*format!("--id={}", text(&saved, "id")?)];
+        let refusal = self.check(&options, &self.model.actual.clone()).await?;
+        ensure!(refusal.is_none(), "the backup during a rename was refused: {refusal:?}");
+        Ok(())
+    }
+
     async fn fill(&mut self) -> anyhow::Result<()> {
         let value = "x".repeat(100_000);
         let mut command = String::from("MSET");
         for key in (0..100).map(|number| format!("large-{number}")) {
             command.extend([" ", &key, " ", &value]);
-            self.model.change(&(LIMITED_DATABASE, key), Some(&value));
+            self.model.change(&(LIMITED_DATABASE, key), Some(&Item::Text(value.clone())));
         }
         let mut client = self.source.client().await?;
         client.require(&format!("SELECT {LIMITED_DATABASE}"), "OK").await?;
@@ -203,7 +229,8 @@ impl World {
     }
 
     fn backup(&self) -> Ringkv {
-        backup(&self.source, self.location.path()).envs(planted_bug())
+        // A busy machine may exceed the default pause in every attempt.
+        backup(&self.source, self.location.path()).arg("--max-pause-ms=2000").envs(planted_bug())
     }
 
     fn restore(&self, cluster: &LocalCluster, options: &[&str]) -> Ringkv {
@@ -213,20 +240,26 @@ impl World {
 
     /// Restores into the emptied target, while a client waits to change a key. Checks the result
     /// if that succeeds, and otherwise that nothing was written. Returns the error message.
-    async fn check(&self, options: &[&str], expected: &Data) -> anyhow::Result<Option<String>> {
+    async fn check(&mut self, options: &[&str], expected: &Data) -> anyhow::Result<Option<String>> {
         let mut client = self.target.client().await?;
         client.require("FLUSHALL", "OK").await?;
-        let mut expected = expected.clone();
+        for user in read(&self.target).await?.keys() {
+            contents::write(&mut client, user, None).await?;
+        }
+        let has_option = |name: &str| options.iter().any(|it| it.starts_with(name));
         // A selective restore leaves the database open, and may then keep or replace the change.
-        let is_merge = options.iter().any(|it| it.starts_with("--only") || *it == "--overwrite");
-        let key = expected.keys().next().filter(|_| !is_merge).cloned();
+        let is_merge = has_option("--only") || has_option("--overwrite");
+        let loads_users =
+            has_option("--only-users") || !(is_merge || has_option("--db") || self.has_had_users);
+        let mut expected = if loads_users { expected.clone() } else { part(expected, false) };
+        let key = expected.keys().next().filter(|it| !is_merge && it.0 != USERS).cloned();
         let mut child = self.restore(&self.target, options).spawn()?;
         while let Some((database, name)) = &key
             && child.try_wait()?.is_none()
         {
             client.words(&format!("SELECT {database}")).await?;
             if client.words(&format!("SET {name} changed XX")).await? == "OK" {
-                expected.insert((*database, name.clone()), "changed".to_owned());
+                expected.insert((*database, name.clone()), Item::Text("changed".to_owned()));
                 break;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -236,6 +269,7 @@ impl World {
         if !output.status.success() {
             expected.clear();
         }
+        self.has_had_users |= !part(&expected, true).is_empty();
         let context = || format!("restore {options:?} ended with {}: {message}", output.status);
         require_equal(&read(&self.target).await.with_context(context)?, &expected)
             .with_context(context)?;
@@ -243,9 +277,9 @@ impl World {
     }
 
     /// Whoever names no state wants all their data, as new as possible.
-    async fn restore_newest(&self, options: &[&str]) -> anyhow::Result<()> {
-        let newest = self.states.last().context("no state")?;
-        let refusal = self.check(options, &newest.model.intended).await?;
+    async fn restore_newest(&mut self, options: &[&str]) -> anyhow::Result<()> {
+        let intended = self.states.last().context("no state")?.model.intended.clone();
+        let refusal = self.check(options, &intended).await?;
         ensure!(refusal.is_none() || self.is_unclear, "restore {options:?} failed: {refusal:?}");
         Ok(())
     }
@@ -254,7 +288,7 @@ impl World {
     async fn restore_chosen(&mut self, is_whole_newest: bool) -> anyhow::Result<()> {
         let (state, way) = match is_whole_newest {
             true => (self.states.last().context("no state")?, 0),
-            false => (self.random.one_of(&self.states), self.random.below(5)),
+            false => (self.random.one_of(&self.states), self.random.below(6)),
         };
         let (id, data) = (format!("--id={}", state.id), &state.model.actual);
         let time = state.time.as_ref().map_or_else(|| id.clone(), |time| format!("--at={time}"));
@@ -266,19 +300,20 @@ impl World {
             1 => (vec![&*time], data.clone()),
             2 => (vec![&*id, &database], renumbered(data, DATABASES[0], SPARE_DATABASE)),
             3 => (vec![&*id, "--only=key-1*"], matching),
-            _ => (vec![&*id, "--overwrite"], data.clone()),
+            4 => (vec![&*id, "--only-users=*"], part(data, true)),
+            _ => (vec![&*id, "--overwrite"], part(data, false)),
         };
         let refusal = self.check(&options, &expected).await?;
         ensure!(refusal.is_some() == expected.is_empty(), "restore {options:?}: {refusal:?}");
         Ok(())
     }
 
-    async fn undo_flush(&self, database: u8) -> anyhow::Result<()> {
+    async fn undo_flush(&mut self, database: u8) -> anyhow::Result<()> {
         let [.., before, _] = &self.states[..] else { anyhow::bail!("too few states") };
         let expected = renumbered(&before.model.actual, database, database);
+        let may_refuse = before.model.actual != before.model.intended;
         let refusal =
             self.check(&["--before-flush", &format!("--db={database}")], &expected).await?;
-        let may_refuse = before.model.actual != before.model.intended;
         ensure!(refusal.is_none() || may_refuse, "the flush was not undone: {refusal:?}");
         Ok(())
     }
@@ -289,23 +324,15 @@ fn planted_bug() -> Option<(&'static str, String)> {
     Some((planted::VARIABLE, std::env::var(planted::VARIABLE).ok()?))
 }
 
-async fn read(cluster: &LocalCluster) -> anyhow::Result<Data> {
-    let (mut client, mut data) = (cluster.client().await?, Data::new());
-    for database in DATABASES.into_iter().chain([LIMITED_DATABASE, SPARE_DATABASE]) {
-        client.require(&format!("SELECT {database}"), "OK").await?;
-        let keys = client.call(&[b"KEYS", b"*"]).await?;
-        ensure!(!keys.text().starts_with('-'), "database {database}: {}", keys.text());
-        for key in keys.items().iter().map(Reply::text) {
-            let value = client.words(&format!("GET {key}")).await?;
-            data.insert((database, key), value);
-        }
-    }
-    Ok(data)
+async fn start_cluster(n_shards: u16, users_file: &NamedTempFile) -> anyhow::Result<LocalCluster> {
+    let extra_args = vec![
+        format!("--max-database-bytes={LIMITED_DATABASE}=1MiB"),
+        format!("--users-file={}", users_file.path().display()),
+        "--no-password".to_owned(),
+    ];
+    LocalCluster::start(Options { extra_args, ..Options::shards(n_shards) }).await
 }
 
-fn require_equal(found: &Data, expected: &Data) -> anyhow::Result<()> {
-    let keys = found.keys().chain(expected.keys());
-    let differing = Vec::from_iter(keys.filter(|key| found.get(key) != expected.get(key)));
-    ensure!(differing.is_empty(), "these keys differ from the model: {differing:?}");
-    Ok(())
+async fn read(cluster: &LocalCluster) -> anyhow::Result<Data> {
+    contents::read(cluster, &[DATABASES[0], DATABASES[1], LIMITED_DATABASE, SPARE_DATABASE]).await
 }
