@@ -80,11 +80,9 @@ async fn a_restore_that_another_has_overtaken_sends_no_further_batch() {
 async fn clients_wait_for_a_restore_but_only_in_the_databases_that_it_fills() {
     let cluster = start(KEYS).await;
     let write = || {
-        let replies = cluster.send_commands("MSET k1 new other 1\r\nSELECT 1\r\nSET a 1");
-        assert!(
-            replies.starts_with("-LOADING") && replies.ends_with("+OK\r\n+OK\r\n"),
-            "{replies}"
-        );
+        let refusal = cluster.send_commands("MSET k1 new other 1");
+        assert!(refusal.starts_with("-LOADING"), "{refusal}");
+        assert_eq!(cluster.send_commands("SELECT 1\r\nSET a 1"), "+OK\r\n+OK\r\n");
     };
     restore_with(&cluster, write).await.unwrap();
     assert_eq!(cluster.send_commands("GET k1"), "$1\r\nv\r\n");
