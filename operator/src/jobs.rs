@@ -4,7 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod backup;
 mod check;
 mod cleanup;
-mod first_backup;
+pub(crate) mod first_backup;
 pub(crate) mod restore;
 pub(crate) mod sidecars;
 pub(crate) mod storage;

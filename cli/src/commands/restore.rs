@@ -184,7 +184,16 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         let text = format!("{} has no backup{whose}; nothing was restored\n", storage.location());
         return Ok((json!({"id": null, "keys": 0, "no_backup": true}), text));
     };
+    Ok(report(restored, &options, &progress, started))
+}
 
+/// The result as JSON and as text. It has an error if keys differ, and the options do not allow it.
+fn report(
+    restored: Restored,
+    options: &RestoreOptions,
+    progress: &Progress,
+    started: Instant,
+) -> (Value, String) {
     let Restored { id, keys, written, differences, already_finished, is_point } = restored;
     let source = match is_point {
         true => format!("the point of {} ({id})", format_time(id.unix_ms())),
@@ -219,8 +228,8 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         "warnings": progress.reading().warnings,
         "seconds": started.elapsed().as_secs_f64(),
     });
-    if differences.count > 0 && !args.allow_differences {
+    if differences.count > 0 && !options.load.allow_differences {
         document["error"] = json!(differences::explain(&differences, id, &options.load.databases));
     }
-    Ok((document, text))
+    (document, text)
 }

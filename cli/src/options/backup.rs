@@ -173,8 +173,8 @@ fn shorten(mut result: Value) -> String {
     result.to_string()
 }
 
-/// Drops the end of a list of pruned backups or differing keys, or else of a long error or the warnings, or else
-/// the largest field that is not essential. Returns `None` if there is nothing left to drop.
+/// Drops the end of a list of pruned backups or differing keys, or else of a long error or the
+/// warnings, or else the largest field that is not essential. Returns `None` if nothing is left.
 fn drop_least_important(fields: &mut Map<String, Value>) -> Option<()> {
     let size = |value: &Value| value.to_string().len();
     for name in ["pruned", "differences"] {

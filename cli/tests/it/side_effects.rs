@@ -31,7 +31,7 @@ const SHAPES: [&str; 12] = [
 const LASTING_SHAPES: u64 = 8;
 const COMMANDS: [&str; 9] = [
     "restore BACKUP --overwrite",
-    "restore BACKUP --only *",
+    "restore BACKUP --only * --allow-differences",
     "restore BACKUP --only k1* --overwrite",
     "restore BACKUP --db 0:1 --overwrite",
     "restore BACKUP --db 1:2",

@@ -124,7 +124,7 @@ fn a_restore_into_an_open_database_takes_at_most_twice_the_commits_of_a_closed_o
     cluster.stop();
 }
 
-/// Relays connections to a port, but closes one instead of the first reply to a request with `text`.
+/// Relays connections to a port, but loses the first reply to a request with `text`.
 fn lose_one_reply(port: u16, text: &'static [u8], is_lost: &Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (own_port, is_lost) =
@@ -160,7 +160,7 @@ fn lose_one_reply(port: u16, text: &'static [u8], is_lost: &Arc<AtomicBool>) -> 
 
 #[test]
 fn a_load_does_not_count_its_own_keys_as_present_after_a_lost_reply() {
-    let mut cluster = Cluster::start("--shards 1");
+    let mut cluster = Cluster::start("--shards 1 --max-value-bytes 1MiB");
     let commands = (0..100).map(|n| format!("SET {n} value-of-{n}"));
     cluster.send_commands(&Vec::from_iter(commands).join("\r\n"));
     cluster.run("backup saved");

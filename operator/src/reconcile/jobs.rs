@@ -19,6 +19,7 @@ use super::{BLOCKED_INTERVAL, Reconcile, Report, now};
 use crate::build::{Manifest, jobs};
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
+use crate::jobs::first_backup;
 use crate::jobs::restore::JobStep;
 use crate::jobs::sidecars::{SidecarStep, sidecar_step};
 use crate::jobs::storage::Storage;
@@ -161,7 +162,7 @@ impl Reconcile<'_> {
         self.memory.backup_storage = Some(storage.clone());
         let version = storage.as_ref().ok().map(|it| it.version(&self.stored_status()));
         if let Some(routers) = jobs.routers.filter(|_| view.may_back_up()) {
-            let suspend = view.is_schedule_suspended(&self.stored_status());
+            let suspend = first_backup::is_schedule_suspended(view, &self.stored_status());
             let backup = Backup { suspend, ..backup.clone() };
             self.apply_job(jobs::backup(cluster, &backup, routers, version.as_ref())).await?;
         }
@@ -197,7 +198,7 @@ impl Reconcile<'_> {
         jobs: &ObservedJobs,
         storage: Option<&Storage>,
     ) -> Result<(), ReconcileError> {
-        match view.first_backup_step(jobs, storage, &self.stored_status(), &now()) {
+        match first_backup::first_backup_step(view, jobs, storage, &self.stored_status(), &now()) {
             JobStep::Create(job) => self.apply_job(*job).await,
             JobStep::Delete(uid) => {
                 let name = view.cluster.names().first_backup();

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use engine::Change;
 use invariant::invariant;
 use planted::Bug;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::group_commit::GroupCommit;
-use super::pending_snapshot::SnapshotSender;
-use super::{BatchNo, MetaKey, Op, StoreError};
+use super::{BatchNo, MetaKey, Op, Snapshot, StoreError};
 
 /// Size limit for merging batches into one commit. A larger batch is committed on its own.
 const MAX_MERGED_BYTES: usize = 8 << 20;
@@ -48,7 +48,7 @@ pub(super) struct Queue {
     pub(super) is_committing: bool,
     pub(super) group: Option<GroupCommit>,
     /// The batches after which a snapshot is due, so that no later batch may share their commit.
-    pub(super) snapshots: VecDeque<(BatchNo, SnapshotSender)>,
+    pub(super) snapshots: VecDeque<(BatchNo, oneshot::Sender<Result<Snapshot, StoreError>>)>,
     /// When the oldest unsynced commit must be on disk.
     pub(super) sync_at: Option<Instant>,
     /// A sync is in progress. Only one runs at a time.

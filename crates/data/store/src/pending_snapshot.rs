@@ -7,7 +7,6 @@ use super::{BatchNo, BlockingLimit, Pipeline, Snapshot, StoreError, Writer};
 
 /// Receives a snapshot once its last batch is released. Dropping it cancels the snapshot.
 pub type PendingSnapshot = oneshot::Receiver<Result<Snapshot, StoreError>>;
-pub(super) type SnapshotSender = oneshot::Sender<Result<Snapshot, StoreError>>;
 
 impl Writer {
     /// Seals the open batch, and requests a snapshot that has the batches up to `last_batch`, and

@@ -3,8 +3,9 @@
 use std::io;
 
 use crate::item::SkipReason;
-use crate::template::MAX_TEMPLATE_BYTES;
 
+/// The memory for all hash templates of a file, or for the one of a payload.
+pub(crate) const MAX_TEMPLATE_BYTES: usize = 64 << 20;
 const COPY_AGAIN: &str = "copy the file again, or save a new one";
 const USE_SERVER: &str = "load it into the server that wrote it, and import from that server";
 

@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::error::MAX_TEMPLATE_BYTES;
 use crate::error::{Error, ErrorKind};
 use crate::input::Input;
 use crate::item::SkipReason;
 use crate::packed::{Packed, Packing};
 use crate::strings::MALFORMED;
 
-/// The memory for all templates of a file, or for the one of a payload.
-pub(crate) const MAX_TEMPLATE_BYTES: usize = 64 << 20;
 /// The memory that a name or a template takes in addition to its bytes.
 const OVERHEAD_BYTES: usize = 64;
 /// How a hash that has its own template stores the names.

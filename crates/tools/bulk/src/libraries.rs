@@ -21,7 +21,7 @@ pub struct Libraries {
 pub struct LibraryPolicy {
     /// Whether a library replaces one with the same name.
     pub replaces: bool,
-    /// Whether only some databases or keys are copied, so that the user may not expect a new library.
+    /// Whether only a part of the source is copied, so that a new library may be unexpected.
     pub is_partial: bool,
 }
 

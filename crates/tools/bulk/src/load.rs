@@ -9,7 +9,7 @@
 //! 5. The source copies its keys, and compares them with the cluster's.
 //! 6. The marker is finished, and the database opens.
 //!
-//! In this order, every crash is recoverable: whatever is still closed is written and compared again.
+//! Every crash is thus recoverable: whatever is still closed is written and compared again.
 
 mod admission;
 mod claim;
@@ -160,7 +160,7 @@ impl<'a> Load<'a> {
     ///
     /// # Errors
     /// The source is unusable, the cluster does not suit it, either one has failed, or the two
-    /// differ at the end. A merge instead reports the keys that it has left [different](Self::differences).
+    /// differ at the end. A merge instead reports its [differences](Self::differences).
     pub async fn run<S: Source>(&self, source: &mut S) -> Result<(), S::Error> {
         if self.admission == Admission::AlreadyFinished {
             return self.confirm(source).await;

@@ -51,19 +51,7 @@ pub(super) fn rename(
         return Ok(CommandOutcome::Reply(StepReply::No.into_reply(), 0));
     }
     let record_key = RecordKey::of(KeyHash { database: INTENTS_DATABASE, ..hash }, name);
-    // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
-    let guards = Guards { blocked_ranges: None, ..state.guards(session, database) };
-    guards.check_served(&key, true)?;
-    guards.check_served(&record_key, true)?;
-    guards.check_unlocked(&key, true)?;
-    // A reader that still saw this key could otherwise find the value under both names.
-    state.locks.participant.note_written(key.point(), None);
-    let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
-    state.check_capacity(growth)?;
-    let commits = matches!(request.step, Step::Commit(_) | Step::Install(_));
-    if commits && since_boot() < state.barrier.renames_paused_until {
-        return Err(state.guards(session, database).lock_refusal(key.point()));
-    }
+    admit_step(state, session, database, &request.step, [&key, &record_key])?;
 
     let now_ms = state.now_ms();
     let max_bytes = state.limits.max_value_bytes;
@@ -103,6 +91,29 @@ pub(super) fn rename(
         state.renames.set(&record_key, intents);
     }
     Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), state.data.writer.last_batch()))
+}
+
+/// Checks that a step may run now on a key, whose intents are stored under `record_key`.
+fn admit_step(
+    state: &mut ShardState,
+    session: &ShardSession,
+    database: u8,
+    step: &Step,
+    [key, record_key]: [&RecordKey; 2],
+) -> Result<(), NotRun> {
+    // Ignore blocked ranges: the commands rejected there may need this step to unlock the key.
+    let guards = Guards { blocked_ranges: None, ..state.guards(session, database) };
+    guards.check_served(key, true)?;
+    guards.check_served(record_key, true)?;
+    guards.check_unlocked(key, true)?;
+    // A reader that still saw this key could otherwise find the value under both names.
+    state.locks.participant.note_written(key.point(), None);
+    state.check_capacity(if step.adds_data() { Growth::Incidental } else { Growth::None })?;
+    let commits = matches!(step, Step::Commit(_) | Step::Install(_));
+    if commits && since_boot() < state.barrier.renames_paused_until {
+        return Err(state.guards(session, database).lock_refusal(key.point()));
+    }
+    Ok(())
 }
 
 /// Aborts the renames to keys that are being flushed. Their routers may already hold the

@@ -73,7 +73,7 @@ impl World {
             let stays =
                 |job: &_| view.reason_to_abandon(job, &jobs, tag.as_deref(), &now).is_none();
             self.jobs.backups.retain(stays);
-            view.first_backup_step(&jobs, storage.as_ref(), &self.status, &now)
+            super::first_backup_step(view, &jobs, storage.as_ref(), &self.status, &now)
         });
         match step {
             JobStep::Create(manifest) => {

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::error::MAX_TEMPLATE_BYTES;
 use crate::output::{put_length, put_string};
-use crate::template::MAX_TEMPLATE_BYTES;
 use crate::{ErrorKind, payload};
 
 fn decode(body: &[u8]) -> Result<Value, ErrorKind> {

@@ -113,11 +113,11 @@ impl LoadError {
     pub(super) fn not_empty(kind: Kind, options: &Options) -> Self {
         let what = if options.databases.is_all() { "the cluster" } else { "a target database" };
         let remedy = if kind.is_import() {
-            "import into a new cluster, or into empty databases with --db SOURCE:TARGET (a database \
-             takes one file, so import a Redis Cluster from its running servers)"
+            "import into a new cluster, or into empty databases with --db SOURCE:TARGET (a \
+             database takes one file, so import a Redis Cluster from its running servers)"
         } else {
-            "restore into a new cluster, or into an empty database with --db, add missing keys with \
-             --only '*', or also replace existing keys with --overwrite"
+            "restore into a new cluster, or into an empty database with --db, add missing keys \
+             with --only '*', or also replace existing keys with --overwrite"
         };
         Self::NotEmpty { what, remedy }
     }
@@ -132,7 +132,8 @@ impl LoadError {
             (Kind::Restore | Kind::Merge, _) => ("the cluster differs from the backup", &*restore),
             (Kind::File, Admission::AlreadyFinished) => (
                 "this file was imported before, and no key was written now",
-                "import it into an empty database with --db, or accept this with --allow-differences",
+                "import it into an empty database with --db, or accept this with \
+                 --allow-differences",
             ),
             (Kind::File, _) => (
                 "the cluster does not match the file",
