@@ -44,8 +44,9 @@ fn collections_survive_a_restore_with_other_colocation_and_an_export() -> anyhow
         client.require("LTRIM large:list 0 0", "OK").await?;
         client.require("DEL large:set", "1").await?;
         let some = restore(&target, &location).args(["--only=large:list", "--only=large:set"]);
-        let missing = some.json().await?;
+        let missing = some.clone().arg("--allow-differences").json().await?;
         ensure!(missing["written"] == 1 && missing["existing"] == 1, "{missing}");
+        ensure!(missing["different"] == 1, "{missing}");
         client.require("LLEN large:list", "1").await?;
         some.arg("--overwrite").json().await?;
 

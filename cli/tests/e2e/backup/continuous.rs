@@ -172,8 +172,9 @@ fn a_flush_is_undone_in_a_spare_database_and_in_the_live_one() -> anyhow::Result
         )?;
         ensure!(restored["id"] == flushes[0]["from_id"]);
         require_all(&cluster, 5, "old").await?;
-        let live = undo("0").arg("--only=*");
-        tokio::try_join!(live.json(), archiver.next_point(&cluster))?;
+        let live = undo("0").args(["--only=*", "--allow-differences"]);
+        let (merged, _) = tokio::try_join!(live.json(), archiver.next_point(&cluster))?;
+        ensure!(merged["different"] == 1, "{merged}");
         run(&cluster, 0, &[("MGET a b l", "[new old old]"), ("DBSIZE", "12")]).await?;
         run(&cluster, 1, &[("KEYS *", "[a]")]).await?;
         archiver.stop().await.map(drop)

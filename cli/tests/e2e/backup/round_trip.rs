@@ -96,8 +96,10 @@ fn only_selected_keys_are_restored_into_a_cluster_that_is_not_empty() -> anyhow:
         ensure!(latest["id"] == second && latest["written"] == 0, "{latest}");
         require_contents(&cluster, &expected).await?;
 
-        let missing = from_first().args(["--only=user:*", "--only=c?rt:[0-9]"]).json().await?;
+        let some = from_first().args(["--only=user:*", "--only=c?rt:[0-9]"]);
+        let missing = some.arg("--allow-differences").json().await?;
         ensure!(missing["written"] == 2 && missing["existing"] == 1, "{missing}");
+        ensure!(missing["different"] == 1, "{missing}");
         expected.extend(strings(&[("user:1", "old"), ("cart:1", "old")]));
         require_contents(&cluster, &expected).await?;
 

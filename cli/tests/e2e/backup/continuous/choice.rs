@@ -28,7 +28,8 @@ fn the_default_is_the_newest_state_unless_another_may_be_meant() -> anyhow::Resu
         require_all(&target, 0, "archived").await?;
         let selective = archive.restore(&target).arg("--only=a");
         require_failure(selective.clone(), &["--at latest", &format!("--id {nightly}")]).await?;
-        ensure!(selective.arg("--id=latest").json().await?["id"] == nightly);
+        let merged = selective.args(["--id=latest", "--allow-differences"]).json().await?;
+        ensure!(merged["id"] == nightly && merged["different"] == 1, "{merged}");
 
         run(&source, 0, &[("FLUSHDB", "OK"), ("SET a new", "OK")]).await?;
         let newest = archiver.stop().await?.pop().context("no point")?;

@@ -121,7 +121,7 @@ fn a_lost_log_is_reported_as_a_gap_between_two_good_points() -> anyhow::Result<(
         require_failure(inside.arg("--overwrite"), &["a gap from", before, &after.id]).await?;
         let shard = bases[0]["shard"].as_str().context("no shard")?;
         let inside = archive.restore(&cluster).arg(format!("--at={}", after.unix_ms - 1));
-        let restored = inside.args(["--shard", shard]).json().await?;
+        let restored = inside.args(["--shard", shard, "--allow-differences"]).json().await?;
         ensure!(restored["warnings"].to_string().contains("a gap from"), "{restored}");
         require_point(&archive, &cluster, before, "before").await?;
         require_point(&archive, &cluster, &after.id, "after").await
