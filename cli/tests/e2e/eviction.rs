@@ -147,9 +147,10 @@ fn a_restore_or_an_import_that_does_not_fit_into_a_cache_says_so() -> anyhow::Re
         let source = LocalCluster::start(Options::shards(1)).await?;
         let mut client = source.client().await?;
         client.require("SELECT 1", "OK").await?;
+        let value = "v".repeat(100_000);
         // There are several batches, so the later ones wait for evictions.
         for number in 0..100 {
-            client.require(&format!("SETRANGE {number} 99999 v"), "100000").await?;
+            client.require(&format!("SET {number} {value}"), "OK").await?;
         }
         Ringkv::new(["backup"]).arg(&backups).url(&source).json().await?;
         Ringkv::new(["export"]).arg(&file).url(&source).json().await?;
