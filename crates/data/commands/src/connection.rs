@@ -180,10 +180,14 @@ impl ShardSession {
         let Some(Header { context, point, is_independent, is_alone, .. }) = self.header else {
             return;
         };
+        let own = (context.client, Point::MIN)..=(context.client, Point(u128::MAX));
         if is_independent || is_alone {
             // The client has had all its replies.
-            let own = (context.client, Point::MIN)..=(context.client, Point(u128::MAX));
             self.stopped_pipelines.extract_if(own, |_| true).for_each(drop);
+        } else if point == Point::MIN {
+            // A part of a split command names no point, and may have keys in any slot.
+            let stopped = Vec::from_iter(self.stopped_pipelines.extract_if(own, |_| true));
+            stopped.into_iter().for_each(|(_, start)| self.block(start.slot()));
         } else if self.stopped_pipelines.remove(&(context.client, point.slot().start())) {
             self.block(point.slot());
         }

@@ -315,3 +315,21 @@ fn a_router_is_refused_behind_a_command_that_has_timed_out() {
         router.check(&[("DEL {k0}order", "-FROZEN")]).await;
     });
 }
+
+#[test]
+fn a_refusal_out_of_turn_stops_a_deletion_behind_it_even_if_that_is_split() {
+    let point = Point::of(b"k1");
+    for point_of_deletion in [point, Point::MIN] {
+        with_server(config(), async |server| {
+            let mut router = waiting_router(server).await;
+            let header = Header::new(RequestContext::anonymous(0));
+            router.write(&Header { point, is_independent: true, ..header }.encode()).await;
+            router.send(&["SETRANGE k1 2000000 x"]).await;
+            router.write(&Header { point: point_of_deletion, ..header }.encode()).await;
+            router.send(&["DEL k1"]).await;
+            router.expect_numbered(2, "-refused by ringkv").await;
+            server.engine.resume();
+            router.expect_replies(&["$0", "-FROZEN"]).await;
+        });
+    }
+}
