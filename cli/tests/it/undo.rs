@@ -124,23 +124,24 @@ fn a_restore_into_an_open_database_takes_at_most_twice_the_commits_of_a_closed_o
     cluster.stop();
 }
 
+/// Copies bytes in the background until a piece does not pass, and then closes the connection.
+fn relay(from: &TcpStream, to: &TcpStream, passes: impl Fn(&[u8]) -> bool + Send + 'static) {
+    let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
+    thread::spawn(move || {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(n_bytes @ 1..) = from.read(&mut buffer)
+            && passes(&buffer[..n_bytes])
+            && to.write_all(&buffer[..n_bytes]).is_ok()
+        {}
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}
+
 /// Relays connections to a port, but loses the first reply to a request with `text`.
 fn lose_one_reply(port: u16, text: &'static [u8], is_lost: &Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (own_port, is_lost) =
         (listener.local_addr().expect("an address").port(), Arc::clone(is_lost));
-    let relay =
-        |from: &TcpStream, to: &TcpStream, mut passes: Box<dyn FnMut(&[u8]) -> bool + Send>| {
-            let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
-            thread::spawn(move || {
-                let mut buffer = vec![0; 1 << 16];
-                while let Ok(n_bytes @ 1..) = from.read(&mut buffer)
-                    && passes(&buffer[..n_bytes])
-                    && to.write_all(&buffer[..n_bytes]).is_ok()
-                {}
-                let _ = to.shutdown(Shutdown::Both);
-            });
-        };
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { return };
@@ -150,9 +151,9 @@ fn lose_one_reply(port: u16, text: &'static [u8], is_lost: &Arc<AtomicBool>) -> 
                 seen.fetch_or(bytes.windows(text.len()).any(|it| it == text), SeqCst);
                 true
             };
-            relay(&client, &server, Box::new(requests));
+            relay(&client, &server, requests);
             let replies = move |_: &[u8]| !has_text.load(SeqCst) || is_lost.swap(true, SeqCst);
-            relay(&server, &client, Box::new(replies));
+            relay(&server, &client, replies);
         }
     });
     own_port

@@ -110,7 +110,7 @@ async fn compare_parts(
         }
         match std::mem::replace(&mut fetched.found, Found::Missing) {
             Found::Part(Part { is_last: false, .. }, rest) => {
-                fetched.found = rest.next(source).await?
+                fetched.found = rest.next(source).await?;
             }
             _ => return Ok(worst),
         }

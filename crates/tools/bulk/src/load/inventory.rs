@@ -143,6 +143,6 @@ mod tests {
         }
         let (mut expected, value) = (Digest::new(0), Value::List(vec!["v".into(); 2]));
         expected.add(&Entry { database: 3, key: "whole".into(), expiry_ms: None, value });
-        assert_eq!(inventory.digests[&3].checksum(0), expected.checksum(0));
+        assert_eq!(inventory.digests.get(&3).unwrap().checksum(0), expected.checksum(0));
     }
 }

@@ -177,7 +177,7 @@ impl Load<'_> {
             snapshot.close().await;
             match digests {
                 Err(Error::SnapshotGone(_)) if n_restarts < MAX_COMPARISON_RESTARTS => {
-                    n_restarts += 1
+                    n_restarts += 1;
                 }
                 digests => break digests?,
             }

@@ -150,7 +150,7 @@ impl Destination {
                 let differing: DatabaseSet = group.iter().map(|it| it.database).collect();
                 let required = group.iter().filter(|it| it.is_required).map(|it| it.database);
                 let required: DatabaseSet = required.collect();
-                let databases = Some(differing).filter(|_| setting.is_per_database && !is_all);
+                let databases = (setting.is_per_database && !is_all).then_some(differing);
                 let change = Change {
                     target: Target { setting, databases },
                     value: if is_list { self.toggled(differing, &plan) } else { value },
@@ -162,7 +162,7 @@ impl Destination {
                     _ if differing.is_empty() => {}
                     (true, _, true) => plan.conflicts.push(Conflict::Discovery(differing)),
                     (true, _, false) => {
-                        plan.warnings.push(Conflict::Discovery(differing).to_string())
+                        plan.warnings.push(Conflict::Discovery(differing).to_string());
                     }
                     (false, true, _) => plan.changes.push(change),
                     (false, false, true) => plan.conflicts.push(Conflict::InUse(required, change)),
