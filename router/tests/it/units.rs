@@ -40,19 +40,18 @@ fn values(client: &mut Client) -> String {
 }
 
 #[test]
-fn the_writes_that_fill_a_closed_database_form_no_unit() {
+fn the_writes_of_a_pipeline_that_needs_no_order_form_no_unit() {
     let (world, mut client) = start();
     world.bypass_proxies();
     warm_up(&mut client);
     let body = increments().map(|line| line + "\r\n").concat();
-    let forms_unit = |client: &mut Client| {
+    let forms_unit = |client: &mut Client, headers: &[(&str, &str)]| {
         let before = ["units", "transactions"].map(|name| counter(client, name));
-        assert!(world.http("POST", "/pipeline", &[], body.as_bytes()).body.starts_with(':'));
+        assert!(world.http("POST", "/pipeline", headers, body.as_bytes()).body.starts_with(':'));
         ["units", "transactions"].map(|name| counter(client, name)) != before
     };
-    assert!(forms_unit(&mut client));
-    assert_eq!(client.call("CONFIG SET closed-for@0 import:1"), "OK");
-    assert!(!forms_unit(&mut client));
+    assert!(forms_unit(&mut client, &[]));
+    assert!(!forms_unit(&mut client, &[("prefer", shard_api::ORDER_PER_KEY)]));
 }
 
 #[test]

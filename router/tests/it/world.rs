@@ -51,14 +51,15 @@ pub(crate) fn key_in(range: RingRange) -> String {
     keys_in(range).next().expect("a key")
 }
 
-/// A router's configuration, with timeouts that only a failing test reaches.
-/// Stores zeros and an `x` as one record of `n_bytes`, without sending that much.
+/// Stores ones and an `x` as one record of `n_bytes`, without sending that much. Zeros would be
+/// stored in pages.
 pub(crate) fn store_long(client: &mut Client, key: &str, n_bytes: usize) {
-    for line in [format!("SETRANGE {key} {} x", n_bytes - 1), format!("BITOP OR {key} {key}")] {
-        assert_eq!(client.call(&line), n_bytes.to_string());
-    }
+    let last_byte = format!("BITFIELD {key} SET u8 #{} {}", n_bytes - 1, !b'x');
+    assert_eq!(client.call(&last_byte), "[0]");
+    assert_eq!(client.call(&format!("BITOP NOT {key} {key}")), n_bytes.to_string());
 }
 
+/// A router's configuration, with timeouts that only a failing test reaches.
 fn config(source: Source) -> Config {
     Config {
         threads: 2,
