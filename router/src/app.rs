@@ -26,7 +26,6 @@ use crate::data::{DataThread, Listeners};
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::{Inspector, KubernetesSource};
-use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
 use crate::state::RouterState;
@@ -168,9 +167,8 @@ pub(crate) fn assemble(mut config: Config, threads: Threads) -> anyhow::Result<C
         });
     }
     let readiness = Readiness::new(leaving);
-    let metrics = Arc::clone(&router.metrics);
-    let api = Api::new(senders, administration, router, published, readiness, &config);
-    let control = Control { config, source, tables, metrics, http_listener, api, drain: token };
+    let api = Api::new(senders, administration, Arc::clone(&router), published, readiness, &config);
+    let control = Control { config, source, tables, router, http_listener, api, drain: token };
     Ok(Components { resp_address, http_address, leave, drain, data, control })
 }
 
@@ -179,7 +177,7 @@ pub(crate) struct Control {
     config: Arc<Config>,
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
-    metrics: Arc<Metrics>,
+    router: Arc<RouterState>,
     http_listener: StdListener,
     api: Api,
     drain: DrainToken,
@@ -188,7 +186,7 @@ pub(crate) struct Control {
 impl Control {
     /// Runs until the router shuts down. Must be called inside a `LocalSet`.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let Self { config, source, tables, metrics, http_listener, api, drain } = self;
+        let Self { config, source, tables, router, http_listener, api, drain } = self;
         let drain_timeout = config.drain_timeout;
         if let Some(users) = config.users.clone() {
             if users.users().count() == 0 && config.access.password.is_none() {
@@ -196,12 +194,12 @@ impl Control {
             }
             tokio::task::spawn_local(users.follow());
         }
-        let audit = Arc::clone(&metrics.audit);
+        let audit = Arc::clone(&router.metrics.audit);
         tokio::task::spawn_local(Arc::clone(&audit).run());
         if let Some(interval) = config.health_interval {
             tokio::task::spawn_local(http::health::monitor(api.clone(), interval, drain.clone()));
         }
-        tokio::task::spawn_local(crate::control::run(source, tables.clone(), metrics, config));
+        tokio::task::spawn_local(crate::control::run(source, tables.clone(), router, config));
         http::serve(http_listener, api, drain, drain_timeout).await?;
         // Keep updating the table: draining commands may still need a new leader or owner.
         let _ = tokio::time::timeout(drain_timeout, tables.closed()).await;

@@ -23,6 +23,8 @@ use crate::console::statistics::{self, Reports};
 use crate::metrics::Metrics;
 use crate::metrics::transactions::TransactionSampler;
 use crate::routing::table::{ShardInfo, Table};
+use crate::state::RouterState;
+use crate::terms::Terms;
 
 pub(crate) mod membership;
 mod watcher;
@@ -60,12 +62,13 @@ pub(crate) enum Update {
 pub(crate) async fn run(
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
-    metrics: Arc<Metrics>,
+    router: Arc<RouterState>,
     config: Arc<Config>,
 ) {
     let (sender, mut updates) = mpsc::channel(MAX_UPDATES);
-    spawn_local(follow(source, sender.clone()));
-    spawn_local(sample(Arc::clone(&metrics)));
+    let metrics = &router.metrics;
+    spawn_local(follow(source, sender.clone(), Arc::clone(&router.terms)));
+    spawn_local(sample(Arc::clone(metrics)));
     let mut inputs = Inputs::default();
     while let Some(update) = updates.recv().await {
         let (mut history, now_ms) = (metrics.history.lock(), SystemClock::new().unix_ms());
@@ -79,7 +82,7 @@ pub(crate) async fn run(
                 .busy_at
                 .retain(|address, _| table.shards.iter().any(|it| it.address == *address));
             table.busy_at.clone_from(&inputs.busy_at);
-            inputs.watch(&table, &sender, &config, &metrics, &tables);
+            inputs.watch(&table, &sender, &config, &router, &tables);
             if **tables.borrow() != table {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
                 tracing::debug!(ring_epoch, ranges, "routing table changed");
@@ -121,7 +124,7 @@ async fn sample(metrics: Arc<Metrics>) {
 }
 
 /// Forwards each new membership. The last one stays in effect while the source is unavailable.
-async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
+async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>, terms: Arc<Terms>) {
     let mut known: Option<RingMembership> = None;
     let mut backoff = BACKOFF;
     let mut has_logged_error = false;
@@ -141,6 +144,12 @@ async fn follow(mut source: MembershipSource, updates: mpsc::Sender<Update>) {
                     );
                     sleep(BACKOFF.max()).await;
                     continue;
+                }
+                // An unchanged term may be one that a quorum has disproved since.
+                for (shard, term) in &membership.terms {
+                    if known.as_ref().and_then(|it| it.terms.get(shard)) != Some(term) {
+                        terms.of(shard).raise(*term);
+                    }
                 }
                 known = Some(membership.clone());
                 if updates.send(Update::Membership(membership)).await.is_err() {
@@ -226,7 +235,7 @@ impl Inputs {
         table: &Table,
         sender: &mpsc::Sender<Update>,
         config: &Arc<Config>,
-        metrics: &Arc<Metrics>,
+        router: &Arc<RouterState>,
         tables: &watch::Sender<Arc<Table>>,
     ) {
         self.watchers.retain(|(shard, _)| table.shards.contains(shard));
@@ -240,7 +249,7 @@ impl Inputs {
                     cluster,
                     sender.clone(),
                     config,
-                    Arc::clone(metrics),
+                    Arc::clone(router),
                     tables.clone(),
                 );
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));

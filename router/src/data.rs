@@ -97,7 +97,8 @@ impl DataThread {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
             let transactions = Rc::clone(&worker.transactions).recover_all();
             let Thread { router, config, .. } = &*worker.thread;
-            let relay = peers::link::run(Arc::clone(&router.peers), Arc::clone(config), tables);
+            let (config, terms) = (Arc::clone(config), Arc::clone(&router.terms));
+            let relay = peers::link::run(Arc::clone(&router.peers), config, terms, tables);
             let renames = rename::recover_all(Rc::clone(&worker));
             let migration = settings::legacy::migrate(Rc::clone(&worker));
             let users = user_store::follow(Rc::clone(&worker));

@@ -27,6 +27,7 @@ mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod state;
+mod terms;
 mod user_clients;
 
 pub use app::{Router, run, run_on_pool};

@@ -1,6 +1,7 @@
 //! Shell. Dials a shard, performs the router handshake, opens a session, and reconnects.
 
 use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Config;
 use crate::routing::table::ShardInfo;
+use crate::terms::{HighestTerm, Terms};
 
 mod relayed;
 
@@ -36,6 +38,7 @@ const MAX_DELAY_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 /// Opens successive connections to a shard.
 pub(crate) struct Dialer<'a> {
     config: &'a Config,
+    terms: &'a Terms,
     reply_limits: Limits,
     backoff: Backoff,
     logged: LoggedFailures,
@@ -46,9 +49,14 @@ pub(crate) struct Dialer<'a> {
 }
 
 impl<'a> Dialer<'a> {
-    pub(crate) fn new(config: &'a Config, reply_limits: Limits, backoff: Backoff) -> Self {
+    pub(crate) fn new(
+        config: &'a Config,
+        terms: &'a Terms,
+        reply_limits: Limits,
+        backoff: Backoff,
+    ) -> Self {
         let (logged, max_delay) = (LoggedFailures::default(), Duration::ZERO);
-        Self { config, reply_limits, backoff, logged, opens_sessions: false, max_delay }
+        Self { config, terms, reply_limits, backoff, logged, opens_sessions: false, max_delay }
     }
 
     /// Dials until it succeeds, with a delay before all but the dialer's first attempt. It can be
@@ -106,7 +114,8 @@ impl<'a> Dialer<'a> {
         shard: &ShardInfo,
         cluster: &str,
     ) -> io::Result<ShardConnection> {
-        ShardConnection::open(shard, cluster, self.config, self.reply_limits).await
+        let highest_term = self.terms.of(&shard.name);
+        ShardConnection::open(shard, cluster, self.config, highest_term, self.reply_limits).await
     }
 
     /// How long to wait before the next attempt. The delay grows with each call.
@@ -137,6 +146,7 @@ pub(crate) struct ShardConnection {
     pub(crate) session: Option<RouterSession>,
     /// How many commands [`Self::call`] has sent.
     pub(crate) n_calls: u64,
+    highest_term: Arc<HighestTerm>,
 }
 
 impl ShardConnection {
@@ -145,6 +155,7 @@ impl ShardConnection {
         shard: &ShardInfo,
         cluster: &str,
         config: &Config,
+        highest_term: Arc<HighestTerm>,
         limits: Limits,
     ) -> io::Result<Self> {
         let access = &config.access;
@@ -154,7 +165,8 @@ impl ShardConnection {
         let stream = access.tls.connect_stream(&shard.address).await?;
         let welcome = Welcome::default();
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
-        let mut connection = Self { stream, decoder, input, welcome, session: None, n_calls: 0 };
+        let mut connection =
+            Self { stream, decoder, input, welcome, session: None, n_calls: 0, highest_term };
         let incarnation = incarnation.to_string();
         let token = access.token.as_ref().map(Token::primary);
         let hello = Hello {
@@ -165,10 +177,19 @@ impl ShardConnection {
             // The rest is for the spare bytes in the buffer of each long string.
             max_reply_bytes: Some(config.reply_bytes_max() / 32 * 31),
             numbers_replies: true,
+            term: connection.highest_term.get(),
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;
+        connection.highest_term.record_handshake(hello.term, connection.welcome.term);
         Ok(connection)
+    }
+
+    /// Whether the router has seen a higher term than that of this leader, whose replies may then
+    /// be stale.
+    #[inline]
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.welcome.term != 0 && self.welcome.term < self.highest_term.get()
     }
 
     /// Whether this connection is in plaintext although a new one would use TLS. A shard ends such

@@ -21,6 +21,7 @@ use crate::metrics::{ClientGauges, Metrics};
 use crate::peers::Peers;
 use crate::peers::mail::Mail;
 use crate::settings::Settings;
+use crate::terms::Terms;
 use crate::user_clients::UserClients;
 
 /// What exists once in a router, however many data threads it has.
@@ -32,6 +33,7 @@ pub(crate) struct RouterState {
     pub(crate) budget: Arc<Budget>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) mail: Mail,
+    pub(crate) terms: Arc<Terms>,
     pub(crate) active_workers: ActiveWorkers,
     pub(crate) write_history: WriteHistory,
     pub(crate) blocked_clients: BlockedClients,
@@ -56,6 +58,7 @@ impl RouterState {
             budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
             peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
             mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
+            terms: Arc::default(),
             active_workers: ActiveWorkers::new(config.options.thread_use, config.threads),
             write_history: WriteHistory::default(),
             blocked_clients: BlockedClients::default(),

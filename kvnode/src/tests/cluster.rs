@@ -110,8 +110,7 @@ fn serve_ring(committed: Arc<Mutex<Option<RingDocument>>>) -> String {
             let _ = stream.read(&mut [0; 4096]);
             let document = committed.lock().clone();
             let membership = document.map(|document| {
-                let membership =
-                    RingMembership { generation: 1, document, shards: BTreeMap::new() };
+                let membership = RingMembership::new(1, document, BTreeMap::new());
                 serde_json::to_string(&membership).unwrap()
             });
             let status = if membership.is_some() { "200 OK" } else { "503 Unavailable" };

@@ -15,6 +15,7 @@ use super::{BACKOFF, Update};
 use crate::metrics::Metrics;
 use crate::routing::table::ShardInfo;
 use crate::shard_connection::{Dialer, unexpected_reply};
+use crate::state::RouterState;
 use crate::{Config, quotas};
 
 /// How often a silent shard is asked whether it is busy. Longer than the pause between two views.
@@ -85,10 +86,10 @@ pub(super) async fn watch(
     cluster: Arc<str>,
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
-    metrics: Arc<Metrics>,
+    router: Arc<RouterState>,
     tables: Tables,
 ) {
-    let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
+    let mut dialer = Dialer::new(&config, &router.terms, Limits::default(), BACKOFF);
     let shard_timeout = ShardTimeout {
         shard: &shard,
         admin_address: &admin_address,
@@ -96,9 +97,10 @@ pub(super) async fn watch(
         config: &config,
         has_reported_workload: Cell::new(false),
     };
+    let metrics = &router.metrics;
     while !updates.is_closed() {
         let mut has_view = false;
-        let end = follow(&dialer, &shard_timeout, &cluster, &metrics, &tables, &mut has_view).await;
+        let end = follow(&dialer, &shard_timeout, &cluster, metrics, &tables, &mut has_view).await;
         if has_view {
             dialer.reset();
         }

@@ -152,7 +152,8 @@ impl<T> Channel<T> {
 /// Connects and reconnects until the owner's channel is retired and has no pending requests.
 pub(crate) async fn run<T>(owner: &impl Owner<T>, backoff: Backoff, opens_sessions: bool) {
     let channel @ Channel { shard, cluster_id, thread, .. } = owner.channel();
-    let mut dialer = Dialer::new(&thread.config, thread.reply_limits(), backoff);
+    let mut dialer =
+        Dialer::new(&thread.config, &thread.router.terms, thread.reply_limits(), backoff);
     dialer.opens_sessions = opens_sessions;
     loop {
         let retired = poll_fn(|cx| {
@@ -190,6 +191,12 @@ async fn drive<T>(owner: &impl Owner<T>, connection: &mut ShardConnection) -> io
         for _ in 0..MAX_ROUNDS {
             if channel.has_timed_out() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            // A leader that is leaving has all its requests from before the next term.
+            if connection.is_superseded() && !channel.queue.borrow().is_leaving() {
+                // This tells the owner that the shard has not crashed.
+                channel.queue.borrow_mut().on_leaving();
+                return Poll::Ready(Err(io::Error::other("another replica has a higher term")));
             }
             let now = channel.thread.now();
             // Read before writing: the shard may have announced that it accepts no more requests.

@@ -52,7 +52,7 @@ impl Case {
         let document = RingDocument::bootstrap(&incarnation, ring::Placement::Classic, 4, members);
         let at = ShardAddresses { resp: String::new(), http: String::new(), peer: String::new() };
         let shards = NAMES.map(|name| (name.to_owned(), at.clone())).into();
-        let membership = RingMembership { generation: 1, document: document.unwrap(), shards };
+        let membership = RingMembership::new(1, document.unwrap(), shards);
         let shard = |name: &str| ShardStatus {
             name: name.into(),
             ready: true,

@@ -12,7 +12,7 @@ use kube::core::DynamicObject;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::Event;
 use ring::RingDocument;
-use shard_api::{Hosts, RingMembership, ShardAddresses};
+use shard_api::{HostedReplica, Hosts, RingMembership, ShardAddresses};
 
 use super::endpoints::{ShardLocation, shards, sites};
 
@@ -51,6 +51,8 @@ pub(super) struct WatchState {
     /// Each shard's last known leader, with its group and term. The entry stays while the shard has
     /// no leader, because its commands would have to wait without the entry too.
     leaders: BTreeMap<String, (Option<(u64, u64)>, ShardAddresses)>,
+    /// The highest group and term that any replica of each shard has reported.
+    terms: BTreeMap<String, (u64, u64)>,
     published: Option<RingMembership>,
 }
 
@@ -63,6 +65,7 @@ impl WatchState {
             slices: Writer::default(),
             has_slices: false,
             leaders: BTreeMap::new(),
+            terms: BTreeMap::new(),
             published: None,
         }
     }
@@ -154,9 +157,11 @@ impl WatchState {
         let listed: BTreeMap<_, _> = listed.map(|it| (it.name, it.incarnation)).collect();
         let is_replicated = self.is_replicated();
         self.leaders.retain(|shard, _| is_replicated && listed.contains_key(shard));
-        let reported_leaders =
-            hosts.leaders(|shard, replica| listed.get(shard) == Some(&replica.incarnation));
-        for (shard, (host, replica)) in reported_leaders {
+        self.terms.retain(|shard, _| is_replicated && listed.contains_key(shard));
+        let is_listed =
+            |shard: &str, it: &HostedReplica| listed.get(shard) == Some(&it.incarnation);
+        hosts.raise_terms(&mut self.terms, is_listed);
+        for (shard, (host, replica)) in hosts.leaders(is_listed) {
             // Ignore older groups and terms: replicas that were given up as lost may return, and a
             // replica with a hung disk keeps reporting itself as leader.
             let known = self.leaders.get(shard).and_then(|(group_and_term, _)| *group_and_term);
@@ -183,15 +188,17 @@ impl WatchState {
         let mut shards: BTreeMap<_, _> =
             locations.map(|(name, location)| (name.clone(), location.addresses.clone())).collect();
         shards.extend(self.leaders.iter().map(|(name, (_, at))| (name.clone(), at.clone())));
+        let terms = self.terms.iter().map(|(name, (_, term))| (name.clone(), *term)).collect();
         if let Some(last) = &self.published
             && last.document == **document
             && last.shards == shards
+            && last.terms == terms
         {
             return None;
         }
         let generation = self.published.as_ref().map_or(0, |last| last.generation) + 1;
         let membership =
-            RingMembership { generation, document: RingDocument::clone(document), shards };
+            RingMembership { generation, document: RingDocument::clone(document), shards, terms };
         self.published = Some(membership.clone());
         Some(membership)
     }

@@ -24,6 +24,7 @@ use super::{Envelope, Inbox, OtherRouters, Peers, merge};
 use crate::Config;
 use crate::routing::table::{Owner, ShardInfo, Table};
 use crate::shard_connection::{Dialer, RelayFeed};
+use crate::terms::Terms;
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -58,6 +59,7 @@ impl Location {
 pub(crate) async fn run(
     peers: Arc<Peers>,
     config: Arc<Config>,
+    terms: Arc<Terms>,
     mut tables: watch::Receiver<Arc<Table>>,
 ) {
     let Some(mut outbox) = peers.relay.inbox.lock().take() else { return };
@@ -72,7 +74,7 @@ pub(crate) async fn run(
         peers.other_routers.send_replace(routers);
         let stay_connected = async {
             let Location::At { shard, cluster } = &location else { return pending::<()>().await };
-            let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
+            let mut dialer = Dialer::new(&config, &terms, Limits::default(), BACKOFF);
             loop {
                 // The workers' connections to the same shard report its failures.
                 let connection = dialer.connect(shard, cluster, |_, _| {}).await;

@@ -168,6 +168,7 @@ impl Rival {
             max_value_bytes: usize::MAX,
             max_reply_bytes: None,
             numbers_replies: true,
+            term: 0,
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: None,

@@ -114,6 +114,7 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
         max_value_bytes: usize::MAX,
         max_reply_bytes: None,
         numbers_replies: true,
+        term: 0,
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,

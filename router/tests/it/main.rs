@@ -46,6 +46,7 @@ mod size_limits;
 mod spanning;
 mod stored_users;
 mod strict_order;
+mod terms;
 mod tls;
 mod tracking;
 mod transactions;

@@ -49,6 +49,10 @@ pub(crate) struct State {
     pub(crate) leaves: bool,
     /// Reports that the shard has dropped all receipts.
     pub(crate) loses_receipts: bool,
+    /// The Raft term that the shard appears to lead, or 0.
+    pub(crate) term: u64,
+    /// The term in each handshake that has arrived.
+    pub(crate) offered_terms: Vec<u64>,
     /// The commands that the shard has executed, excluding the router's own.
     pub(crate) executed: Vec<String>,
     /// Counts of completed handshakes and open connections. A router opens one connection for its

@@ -93,7 +93,7 @@ impl Storage {
             shard.change(Change::Ring(document.clone()));
             shard.change(Change::Peers(peers.clone()));
         }
-        let membership = RingMembership { generation: 1, document, shards: BTreeMap::new() };
+        let membership = RingMembership::new(1, document, BTreeMap::new());
         committed.send_replace(Some(membership));
         until("the shards serve", || self.shards.iter().all(|shard| shard.state().admitted));
     }

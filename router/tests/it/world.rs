@@ -274,11 +274,8 @@ pub(crate) fn membership(shards: &[Proxy]) -> RingMembership {
         let http = proxy.shard.addresses.http.to_string();
         (proxy.shard.id.name.clone(), ShardAddresses { resp: at(), http, peer: at() })
     };
-    RingMembership {
-        generation: 1,
-        document: initial_document(shards.iter().map(|proxy| &proxy.shard)).bootstrapped(),
-        shards: shards.iter().map(addresses).collect(),
-    }
+    let document = initial_document(shards.iter().map(|proxy| &proxy.shard)).bootstrapped();
+    RingMembership::new(1, document, shards.iter().map(addresses).collect())
 }
 
 async fn status() -> impl IntoResponse {

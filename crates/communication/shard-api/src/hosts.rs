@@ -95,6 +95,21 @@ impl Hosts {
         leaders.extend(candidates);
         leaders
     }
+
+    /// Raises each shard's group and term in `highest` to those of the replicas that pass the
+    /// filter, whether they lead or not.
+    pub fn raise_terms(
+        &self,
+        highest: &mut BTreeMap<String, (u64, u64)>,
+        is_eligible: impl Fn(&str, &HostedReplica) -> bool,
+    ) {
+        for (shard, replica) in self.0.values().flat_map(|host| &host.replicas) {
+            let reported = replica.group_and_term().filter(|_| is_eligible(shard, replica));
+            if let Some(reported) = reported.filter(|it| Some(it) > highest.get(shard)) {
+                highest.insert(shard.clone(), reported);
+            }
+        }
+    }
 }
 
 #[cfg(test)]

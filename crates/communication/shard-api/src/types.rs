@@ -412,6 +412,22 @@ pub struct RingMembership {
     /// Addresses by shard name, for members and for leaving shards that still own ranges.
     #[serde(rename = "servers")]
     pub shards: BTreeMap<String, ShardAddresses>,
+    /// The highest Raft term that a replica of each shard's newest group has reported, if the
+    /// publisher is a router that polls the hosts itself. It may be unable to reach that leader.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub terms: BTreeMap<String, u64>,
+}
+
+impl RingMembership {
+    /// A membership without terms.
+    #[must_use]
+    pub const fn new(
+        generation: u64,
+        document: RingDocument,
+        shards: BTreeMap<String, ShardAddresses>,
+    ) -> Self {
+        Self { generation, document, shards, terms: BTreeMap::new() }
+    }
 }
 
 impl Polled for RingMembership {

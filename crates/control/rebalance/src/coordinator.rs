@@ -56,7 +56,7 @@ impl Coordinator {
         };
         let membership = document.as_ref().map(|document| {
             let (document, shards) = (document.clone(), directory.borrow().clone());
-            Arc::new(RingMembership { generation: 1, document, shards })
+            Arc::new(RingMembership::new(1, document, shards))
         });
         let client = ShardClient::new(config.request_timeout)
             .with_token(config.token.as_ref())

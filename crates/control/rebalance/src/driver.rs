@@ -431,7 +431,7 @@ fn publish_membership(
         let is_same = before.is_some_and(|one| one.document == *document && one.shards == *shards);
         if !is_same {
             let (document, shards) = (document.clone(), shards.clone());
-            *membership = Some(Arc::new(RingMembership { generation, document, shards }));
+            *membership = Some(Arc::new(RingMembership::new(generation, document, shards)));
         }
         !is_same
     });

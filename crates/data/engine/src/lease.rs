@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use shell::clock::since_boot;
 use tokio::sync::{Notify, watch};
 
@@ -17,6 +18,8 @@ pub struct Lease {
     /// When the latest request that a quorum has acknowledged was sent.
     confirmed: watch::Sender<Duration>,
     confirmation_requested: Notify,
+    /// Requests that were sent up to this time give no lease. Locked while `until` changes.
+    suspended_at: Mutex<Option<Duration>>,
 }
 
 impl Lease {
@@ -37,6 +40,23 @@ impl Lease {
         if by < *self.confirmed.borrow() { Ok(()) } else { Err(by) }
     }
 
+    /// Like [`Lease::check`], for a command that suggests that another replica leads. The clock may
+    /// have stopped, so this suspends the lease for all commands until the next confirmation.
+    ///
+    /// # Errors
+    /// Returns the time to pass to [`Lease::wait`] if leadership must be confirmed first.
+    pub fn challenge(&self, arrived: &Cell<Option<Duration>>) -> Result<(), Duration> {
+        let by = arrived.get().unwrap_or_else(since_boot);
+        arrived.set(Some(by));
+        let mut suspended_at = self.suspended_at.lock();
+        if by < *self.confirmed.borrow() {
+            return Ok(());
+        }
+        *suspended_at = (*suspended_at).max(Some(by));
+        self.until.store(0, Ordering::Release);
+        Err(by)
+    }
+
     /// When the lease expires, unless it has been revoked.
     pub fn expiry(&self) -> Option<Duration> {
         Some(Duration::from_nanos(self.until.load(Ordering::Acquire))).filter(|it| !it.is_zero())
@@ -45,6 +65,8 @@ impl Lease {
     /// Extends the lease to `until`, or revokes it if that is `None`. `confirmed` is the send time
     /// of the latest request that a quorum has acknowledged.
     pub fn renew(&self, until: Option<Duration>, confirmed: Option<Duration>) {
+        let suspended_at = self.suspended_at.lock();
+        let until = until.filter(|_| suspended_at.is_none() || *suspended_at < confirmed);
         let until = until.map_or(0, |until| u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
         self.until.store(until, Ordering::Release);
         if let Some(at) = confirmed {

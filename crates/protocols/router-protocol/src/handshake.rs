@@ -18,9 +18,10 @@ const fn version(numbers_replies: bool) -> u8 {
 
 /// The handshake, in which a router authenticates and identifies the shard that it expects:
 /// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> <token> RESP3 TXN <value bytes> MICROS <version>
-/// [<reply bytes>]`
+/// [<reply bytes> [<term>]]`
 ///
-/// An empty token means no token. Release 0.5.0 expects the three words, and omits the last number.
+/// An empty token means no token. Release 0.5.0 expects the three words, and omits the numbers in
+/// brackets. Release 0.6.0 omits and ignores the term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster ID from the ring document.
@@ -36,6 +37,9 @@ pub struct Hello<'a> {
     pub max_reply_bytes: Option<usize>,
     /// Whether the router accepts replies [out of turn](crate::overtaking), with their numbers.
     pub numbers_replies: bool,
+    /// The highest Raft term that the router has seen for the shard, or 0. A leader with a lower
+    /// one serves nothing until a quorum has confirmed it.
+    pub term: u64,
 }
 
 impl<'a> Hello<'a> {
@@ -43,13 +47,13 @@ impl<'a> Hello<'a> {
     pub fn command(&self) -> Command {
         let value_limit = self.max_value_bytes.to_string();
         let version = version(self.numbers_replies).to_string();
-        let reply_limit = self.max_reply_bytes.map(|n_bytes| n_bytes.to_string());
+        let later = self.max_reply_bytes.map(|it| [it.to_string(), self.term.to_string()]);
         let token = self.token.unwrap_or_default();
         let identity =
             [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation, token];
         let rest = ["RESP3", "TXN", &value_limit, "MICROS", &version];
-        let rest = rest.into_iter().chain(reply_limit.as_deref()).map(str::as_bytes);
-        Command::new(&Vec::from_iter(identity.into_iter().chain(rest)))
+        let rest = rest.into_iter().chain(later.iter().flatten().map(String::as_str));
+        Command::new(&Vec::from_iter(identity.into_iter().chain(rest.map(str::as_bytes))))
     }
 
     /// Parses the command. Returns `None` unless it is a handshake from a router of release 0.5.0
@@ -66,6 +70,7 @@ impl<'a> Hello<'a> {
             max_value_bytes: number(8)?,
             max_reply_bytes: number(11),
             numbers_replies: number(10)? >= NUMBERED_VERSION.into(),
+            term: command.arg(12).and_then(parse_number).unwrap_or(0),
         })
     }
 
@@ -92,6 +97,9 @@ pub struct Welcome {
     pub commits_messages: bool,
     /// Whether the shard knows [acknowledgements](crate::feed::Request::Acknowledge) on feeds.
     pub sends_checkpoints: bool,
+    /// The Raft term in which the shard leads, or 0 if it is unreplicated or of release 0.6.0. If
+    /// it is below [`Hello::term`], a quorum has confirmed the leader since the handshake arrived.
+    pub term: u64,
 }
 
 impl Welcome {
@@ -100,6 +108,7 @@ impl Welcome {
         let version = version(self.numbers_replies);
         let flags = [self.replies_after_fsync, self.commits_messages, self.sends_checkpoints];
         let fields = std::iter::once(i64::from(version)).chain(flags.map(i64::from));
+        let fields = fields.chain([self.term.cast_signed()]);
         Reply::Array(fields.map(Reply::Integer).collect())
     }
 
@@ -116,6 +125,7 @@ impl Welcome {
             replies_after_fsync: *fsync == 1,
             commits_messages: *commits == 1,
             sends_checkpoints: later.first() == Some(&Value::Integer(1)),
+            term: later.get(1).and_then(Value::as_integer).map_or(0, i64::cast_unsigned),
         })
     }
 }

@@ -25,9 +25,9 @@ fn sent(reply: &Reply) -> Bytes {
 
 #[test]
 fn handshakes_round_trip() {
-    for (token, max_reply_bytes, numbers_replies, expected) in [
-        (None, None, false, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
-        (Some(&b"t"[..]), Some(8), true, "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 6 8"),
+    for (token, max_reply_bytes, numbers_replies, term, expected) in [
+        (None, None, false, 0, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
+        (Some(&b"t"[..]), Some(8), true, 9, "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 6 8 9"),
     ] {
         let hello = Hello {
             cluster: b"c",
@@ -36,6 +36,7 @@ fn handshakes_round_trip() {
             max_value_bytes: 7,
             max_reply_bytes,
             numbers_replies,
+            term,
         };
         assert_eq!(hello.reply_limit(), max_reply_bytes.unwrap_or(24 << 20));
         assert_eq!(text(&hello.command()), expected);
@@ -43,6 +44,7 @@ fn handshakes_round_trip() {
     }
     for (rest, is_accepted) in [
         ("1 ROUTER c i t RESP3 TXN 7 MICROS 99", true),
+        ("1 ROUTER c i t RESP3 TXN 7 MICROS 6 8", true),
         ("2 ROUTER c i t RESP3 TXN 7 MICROS 5", false),
         ("1 NODE c i t RESP3 TXN 7 MICROS 5", false),
         ("1 ROUTER c i t RESP3 TXN 7 MICROS", false),
@@ -57,8 +59,9 @@ fn handshakes_round_trip() {
             replies_after_fsync: false,
             commits_messages: true,
             sends_checkpoints: true,
+            term: 9,
         };
-        assert_eq!(sent(&welcome.reply()), format!("*4\r\n:{version}\r\n:0\r\n:1\r\n:1\r\n"));
+        assert_eq!(sent(&welcome.reply()), format!("*5\r\n:{version}\r\n:0\r\n:1\r\n:1\r\n:9\r\n"));
         assert_eq!(Welcome::parse(&sent(&welcome.reply())), Some(welcome));
     }
     let previous_release = Welcome::parse(b"*3\r\n:5\r\n:0\r\n:1\r\n");

@@ -1,14 +1,15 @@
 //! Shell. Access control and the RINGKV.HELLO handshake by which routers authenticate.
 
-use commands::{CommandError, ShardSession};
+use std::sync::Arc;
+
+use commands::ShardSession;
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::Reply;
 use router_protocol::{Hello, Welcome};
 use store::Durability;
 
 use crate::Access;
-use crate::executor::{Identity, ShardState};
+use crate::executor::{CommandOutcome, Identity, NotRun, ShardState};
 
 /// Whether this is a router handshake, whose token replaces the password.
 pub(super) fn is_handshake(access: &Access, spec: Option<&CommandSpec>) -> bool {
@@ -16,12 +17,14 @@ pub(super) fn is_handshake(access: &Access, spec: Option<&CommandSpec>) -> bool 
 }
 
 /// Runs RINGKV.HELLO: checks the router's token, and that it has reached the intended shard.
+/// If the router has seen a higher term, this leader has been replaced, or else the shard's terms
+/// have started over. Only a quorum can tell.
 pub(super) fn hello(
     state: &mut ShardState,
     access: &Access,
     session: &mut ShardSession,
     command: &Command,
-) -> Result<Reply, CommandError> {
+) -> Result<CommandOutcome, NotRun> {
     let Identity { cluster, shard } = &state.identity;
     let hello = Hello::parse(command).ok_or(
         "ERR this shard serves only routers of release 0.5.0 or later; upgrade the router",
@@ -38,6 +41,13 @@ pub(super) fn hello(
             format!("WRONGNODE this is {name} of incarnation {incarnation} in cluster {cluster}");
         return Err(text.into());
     }
+    let term = state.data.broker.succession.term.unwrap_or(0);
+    if let Some(lease) = state.data.writer.store().lease()
+        && term < hello.term
+        && let Err(arrived) = lease.challenge(&session.arrived_by)
+    {
+        return Err(NotRun::NoLease(Arc::clone(lease), arrived));
+    }
     session.authenticate_router(&hello);
     state.add_router_limit(session.client.id(), Some(hello.max_value_bytes));
     let welcome = Welcome {
@@ -45,6 +55,7 @@ pub(super) fn hello(
         replies_after_fsync: state.data.writer.store().durability() == Durability::Always,
         commits_messages: state.is_replicated(),
         sends_checkpoints: true,
+        term,
     };
-    Ok(welcome.reply())
+    Ok(CommandOutcome::Reply(welcome.reply(), 0))
 }

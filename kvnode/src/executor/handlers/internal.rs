@@ -11,7 +11,6 @@ use transactions::units::Step;
 use super::attempt::attempt;
 use super::exec::exec;
 use super::handshake::hello;
-use super::immediate_reply;
 use super::listing::list;
 use super::range::{ChunkResult, try_chunk};
 use super::receipts::{acknowledge, settle};
@@ -38,7 +37,7 @@ impl Executor {
                 Ok(CommandOutcome::OpenFeed(id.ok_or("ERR only a router can open a feed")?))
             }
             Id::RingkvExec => exec(state, scripts, script_cache, session, invocation, command),
-            Id::RingkvHello => immediate_reply(hello(state, &self.access, session, command)),
+            Id::RingkvHello => hello(state, &self.access, session, command),
             Id::RingkvList => list(state, listings, session, invocation, command),
             Id::RingkvRename => rename(state, session, database, command),
             Id::RingkvResume => {

@@ -105,7 +105,7 @@ fn the_handshake_checks_identity_and_token() {
     assert!(fixture.call(&of_0_4).ends_with("upgrade the router"));
     assert!(!fixture.client.is_router);
     let reply = fixture.call(&hello(&cluster, &incarnation, "unused"));
-    assert_eq!(reply, "[5, 1, 0, 1]", "the shard replies after fsync");
+    assert_eq!(reply, "[5, 1, 0, 1, 0]", "the shard replies after fsync");
     assert!(fixture.client.is_router);
     assert_eq!(fixture.client.protocol(), resp::Protocol::Resp3WithResp2Nulls);
 
@@ -116,7 +116,7 @@ fn the_handshake_checks_identity_and_token() {
         let text = fixture.call(&hello(&cluster, &incarnation, wrong));
         assert!(text.starts_with("WRONGTOKEN ") && !fixture.client.is_router, "{wrong}: {text}");
     }
-    assert_eq!(fixture.call(&hello(&cluster, &incarnation, "t0ken")), "[5, 1, 0, 1]");
+    assert_eq!(fixture.call(&hello(&cluster, &incarnation, "t0ken")), "[5, 1, 0, 1, 0]");
     assert!(fixture.client.is_router);
 }
 
@@ -150,6 +150,39 @@ fn commands_are_held_without_a_lease() {
         matches!(fixture.run("GET k"), CommandOutcome::Hold(Hold::Lease(..))),
         "a command that arrives after the confirmation must wait for another one"
     );
+}
+
+#[test]
+fn a_leader_below_a_routers_term_serves_nobody_until_a_quorum_confirms_it() {
+    let (engine, lease) = (Arc::new(FaultyEngine::default()), Arc::new(Lease::default()));
+    assert!(engine.lease.set(Arc::clone(&lease)).is_ok());
+    let mut fixture = Fixture::on(engine, START_MS);
+    fixture.executor.state.data.broker.succession.term = Some(3);
+    // With a clock that has stopped, the lease does not expire.
+    let renew = |confirmed| lease.renew(Some(Duration::MAX), Some(confirmed));
+    renew(Duration::ZERO);
+    let (cluster, incarnation) = (ClusterId(9), Incarnation(7));
+    let hello = |term: &str| {
+        format!("RINGKV.HELLO 1 ROUTER {cluster} {incarnation} t RESP3 TXN 7 MICROS 6 8{term}")
+    };
+    for term in ["", " 0", " 3"] {
+        assert!(fixture.call_as_router(&hello(term)).ends_with("3]"), "the reply has the term");
+    }
+    assert!(matches!(fixture.run("GET k"), CommandOutcome::Reply(..)));
+    let CommandOutcome::Hold(Hold::Lease(_, arrived)) = fixture.run_as_router(&hello(" 4")) else {
+        panic!("not held")
+    };
+    renew(Duration::ZERO);
+    for line in ["GET k", "SET k v"] {
+        assert!(matches!(fixture.run(line), CommandOutcome::Hold(Hold::Lease(..))), "{line}");
+    }
+    renew(arrived);
+    assert_eq!(lease.expiry(), None, "that request may have preceded the handshake");
+    assert!(matches!(fixture.run_as_router(&hello(" 4")), CommandOutcome::Hold(Hold::Lease(..))));
+
+    renew(arrived + Duration::from_nanos(1));
+    assert!(fixture.call_as_router(&hello(" 4")).ends_with("3]"));
+    assert!(matches!(fixture.run("GET k"), CommandOutcome::Reply(..)));
 }
 
 #[test]

@@ -71,7 +71,8 @@ async fn follow_shard(
             shards.iter().find(is_same).filter(|it| it.address != shard.address).cloned()
         };
         let keep_asking = async {
-            let mut dialer = Dialer::new(&thread.config, thread.reply_limits(), BACKOFF);
+            let mut dialer =
+                Dialer::new(&thread.config, &thread.router.terms, thread.reply_limits(), BACKOFF);
             let log = |error: &io::Error| tracing::debug!(%shard, %error, "no receipts yet");
             loop {
                 match ask(dialer.connect(&shard, cluster, |it, _| log(it)).await, request).await {

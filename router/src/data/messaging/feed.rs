@@ -111,7 +111,8 @@ impl Feed {
     pub(super) async fn run(self: Rc<Self>, messaging: Rc<Messaging>) {
         let mut moves = self.shard.subscribe();
         let thread = &messaging.thread;
-        let mut dialer = Dialer::new(&thread.config, thread.reply_limits(), BACKOFF);
+        let mut dialer =
+            Dialer::new(&thread.config, &thread.router.terms, thread.reply_limits(), BACKOFF);
         loop {
             let shard = moves.borrow().clone();
             let cluster = Arc::clone(&messaging.table.borrow().cluster_id);

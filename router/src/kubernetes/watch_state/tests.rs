@@ -2,7 +2,7 @@ use crd::api::api_resource;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use kube::core::ObjectMeta;
 use serde_json::{Value, json};
-use shard_api::{Host, HostedReplica, ReplicaState};
+use shard_api::{Host, ReplicaState};
 
 use super::*;
 
@@ -135,6 +135,13 @@ fn a_shard_is_routed_to_the_last_leader_of_its_newest_group() {
         watch_state.set_hosts(stale);
         assert_eq!(watch_state.membership(), None);
     }
+    let mut follower = leader(3, u128::MAX, Some((6, 3)));
+    for replica in follower.0.values_mut().flat_map(|host| host.replicas.values_mut()) {
+        replica.state.as_mut().expect("a state").is_leader = false;
+    }
+    watch_state.set_hosts(follower);
+    let informed = watch_state.membership().expect("a follower's term is news");
+    assert_eq!((informed.terms["demo-0"], &*informed.shards["demo-0"].resp), (3, "10.0.0.2:0"));
     watch_state.set_hosts(leader(1, u128::MAX, None));
-    check(&mut watch_state, 3, 5, &[("demo-0", "10.0.0.1:0")]);
+    check(&mut watch_state, 4, 5, &[("demo-0", "10.0.0.1:0")]);
 }

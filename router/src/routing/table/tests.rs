@@ -22,7 +22,7 @@ pub(crate) fn membership() -> RingMembership {
         let at = |port: &str| format!("{name}:{port}");
         (name.to_owned(), ShardAddresses { resp: at("1"), http: at("2"), peer: at("3") })
     });
-    RingMembership { generation: 1, document, shards: shards.into() }
+    RingMembership::new(1, document, shards.into())
 }
 
 pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use net::{Refused, Stream, Tls};
 use resp::commands::{Id, lookup};
-use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
+use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value, encode};
 use ring::{Point, RangeSet, RingRange};
-use router_protocol::{BYE, Header, LEAVING, RangeRefusal, Welcome, legacy, read_header};
+use router_protocol::{BYE, Header, Hello, LEAVING, RangeRefusal, Welcome, legacy, read_header};
 use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -106,6 +106,9 @@ impl Connection<'_> {
             proxy.changes.subscribe().wait_for(|_| !proxy.state().holds_watches).await.ok()?;
             return self.watch(shard_api::view::parse_watch(command).expect("a view")).await;
         }
+        if spec.id == Id::RingkvHello {
+            proxy.state().offered_terms.extend(Hello::parse(command).map(|hello| hello.term));
+        }
         let is_held = || proxy.state().holds.is_some_and(|selects| selects(spec));
         if is_held() {
             proxy.state().held += 1;
@@ -143,9 +146,20 @@ impl Connection<'_> {
             if cut == Some(Cut::Executed) {
                 return None;
             }
-            self.to_router.extend_from_slice(&reply);
+            self.pass_on(spec.id, &reply);
         }
         Some(())
+    }
+
+    /// Passes a reply on to the router. That of a handshake gets the scripted term.
+    fn pass_on(&mut self, id: Id, reply: &[u8]) {
+        let term = self.proxy.state().term;
+        match (id == Id::RingkvHello).then(|| Welcome::parse(reply)).flatten() {
+            Some(welcome) => {
+                Welcome { term, ..welcome }.reply().encode(&mut self.to_router, Protocol::Resp2);
+            }
+            None => self.to_router.extend_from_slice(reply),
+        }
     }
 
     /// Answers in place of the shard, which must still count the request.

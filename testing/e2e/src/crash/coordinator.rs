@@ -112,7 +112,7 @@ impl Coordinator {
         for shard in shards {
             shard.change(TERM, Change::Ring(next.clone())).await?;
         }
-        let membership = RingMembership { generation: 1, document: next, shards: BTreeMap::new() };
+        let membership = RingMembership::new(1, next, BTreeMap::new());
         *self.http_response.borrow_mut() = response("200 OK", &serde_json::to_vec(&membership)?);
         Ok(())
     }

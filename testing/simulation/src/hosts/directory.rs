@@ -75,7 +75,7 @@ async fn membership(
     let (generation, document) = state.document.borrow().clone();
     let shards = state.shards.borrow().clone();
     let document = document.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-    Ok(Json(RingMembership { generation, document, shards }))
+    Ok(Json(RingMembership::new(generation, document, shards)))
 }
 
 async fn hosts(

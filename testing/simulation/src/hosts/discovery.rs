@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use handoff::Shard;
 use net::http::Security;
 use net::{Sharing, TcpListener, listen};
-use shard_api::{HostWatch, RingMembership, ShardAddresses};
+use shard_api::{HostWatch, HostedReplica, RingMembership, ShardAddresses};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 
@@ -40,7 +40,7 @@ async fn follow(shared: Rc<Shared>, published: Published) {
     hosts.follow(&host_addresses(&shared));
     let mut reports = hosts.subscribe();
     let mut documents = shared.document.subscribe();
-    let mut terms = BTreeMap::new();
+    let (mut leader_terms, mut highest_terms) = (BTreeMap::new(), BTreeMap::new());
     let mut shards: BTreeMap<String, ShardAddresses> = BTreeMap::new();
     for generation in 1.. {
         tokio::select! {
@@ -50,21 +50,26 @@ async fn follow(shared: Rc<Shared>, published: Published) {
         let Some(document) = documents.borrow().1.clone() else { continue };
         let listed: Vec<_> = document.listed().filter_map(Shard::of).collect();
         let reported = reports.borrow();
-        let leaders = reported.leaders(|shard, replica| {
+        let is_listed = |shard: &str, replica: &HostedReplica| {
             listed.iter().any(|it| it.name == shard && it.incarnation == replica.incarnation)
-        });
-        for (shard, (host, replica)) in leaders {
-            let newest = terms.entry(shard.clone()).or_default();
+        };
+        reported.raise_terms(&mut highest_terms, is_listed);
+        for (shard, (host, replica)) in reported.leaders(is_listed) {
+            let newest = leader_terms.entry(shard.clone()).or_default();
             if replica.group_and_term() >= *newest {
                 *newest = replica.group_and_term();
                 shards.insert(shard.clone(), host.addresses(replica));
             }
         }
         shards.retain(|shard, _| document.lists(shard));
-        let is_current = |it: &RingMembership| it.document == document && it.shards == shards;
+        highest_terms.retain(|shard, _| document.lists(shard));
+        let terms = highest_terms.iter().map(|(name, (_, term))| (name.clone(), *term)).collect();
+        let is_current = |it: &RingMembership| {
+            it.document == document && it.shards == shards && it.terms == terms
+        };
         if !published.borrow().as_ref().is_some_and(is_current) {
             let shards = shards.clone();
-            published.send_replace(Some(RingMembership { generation, document, shards }));
+            published.send_replace(Some(RingMembership { generation, document, shards, terms }));
         }
     }
 }

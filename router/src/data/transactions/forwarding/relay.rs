@@ -90,7 +90,7 @@ async fn run(
     mut queued: mpsc::Receiver<Request>,
     mut dropped: oneshot::Receiver<()>,
 ) {
-    let mut dialer = Dialer::new(&thread.config, Limits::default(), BACKOFF);
+    let mut dialer = Dialer::new(&thread.config, &thread.router.terms, Limits::default(), BACKOFF);
     // The origins ask again, so nothing needs to wait for the shard.
     let clear = |queued: &mut mpsc::Receiver<_>| while queued.try_recv().is_ok() {};
     loop {
