@@ -8,20 +8,17 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, header};
-use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use bytes::Bytes;
 use net::http::Security;
 use net::{StdListener, TcpListener};
 use resp::Command;
-use resp::commands::Role;
 use shard_api::quota::DatabaseLimits;
 use shard_api::{HostNames, Problem, ShardClient};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use self::routes::Routes;
+use self::routes::{ADMINISTRATION, PIPELINE_PATH, Routes};
 use crate::audit::{KeyFilter, Reason};
 use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
@@ -32,12 +29,12 @@ use crate::routing::value_limit::ValueLimit;
 use crate::state::RouterState;
 use crate::{Access, Config, UserLimits};
 
+mod access;
 mod archive;
 mod audit;
 mod body;
 mod browser;
 pub(crate) mod conditions;
-mod confinement;
 mod console;
 mod forward;
 pub(crate) mod health;
@@ -45,6 +42,7 @@ pub(crate) mod kv;
 mod login;
 mod overview;
 mod pipeline;
+mod redaction;
 mod routes;
 mod snapshots;
 mod status;
@@ -188,25 +186,26 @@ impl Api {
     }
 }
 
-/// The routes that need a login.
 #[inline]
-fn guarded_routes() -> Routes {
-    Routes::default()
-        .confined_route(Method::GET, "/kv/{*key}", Role::Read, kv::get)
-        .confined_route(Method::PUT, "/kv/{*key}", Role::Write, kv::put)
-        .confined_route(Method::DELETE, "/kv/{*key}", Role::Write, kv::delete)
+fn routes() -> Routes {
+    kv::routes()
         // A pipeline reaches the reserved databases, and writes while a restore is in progress.
-        .route(Method::POST, "/pipeline", Role::Admin, pipeline::post)
+        .route(Method::POST, PIPELINE_PATH, ADMINISTRATION, pipeline::post)
         .merge(status::routes().merge(overview::routes()).merge(browser::routes()).no_store())
         .merge(forward::routes())
         .merge(snapshots::routes())
         .merge(archive::routes())
+        .merge(console::routes())
+        .public("/health", health::get)
+        .public("/healthz", || async { "ok\n" })
+        .public("/readyz", ready)
+        .public("/metrics", metrics)
 }
 
-/// The method, path and role of every route that needs a login, for tests.
+/// The method and path of every route, and whether it needs a login, for tests.
 #[inline]
-pub fn guarded_route_list() -> Vec<(Method, &'static str, Role)> {
-    guarded_routes().list
+pub fn route_list() -> Vec<(Method, &'static str, bool)> {
+    routes().list
 }
 
 /// Serves HTTP until the drain starts, then waits up to `drain_timeout` for requests in progress.
@@ -222,21 +221,14 @@ pub(crate) async fn serve(
         tokio::spawn(Arc::clone(inspector).run());
     }
     let security = api.0.security.clone();
-    let Routes { router, list } = guarded_routes();
-    let routes = router
-        .route_layer(from_fn_with_state((api.clone(), audit::admin_paths(list)), audit::record))
-        .route_layer(from_fn_with_state(api.clone(), login::check))
-        .merge(console::routes())
-        .merge(shard_api::token_route(api.0.access.token.clone()))
-        .route("/health", get(health::get))
-        .route("/healthz", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics))
+    let token_route = shard_api::token_route(api.0.access.token.clone());
+    let routes = routes()
+        .into_router(api)
+        .merge(token_route)
         .fallback(|| async { HttpError::new(StatusCode::NOT_FOUND, "not found", NO_PATH) })
         .method_not_allowed_fallback(|| async {
             HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", NO_METHOD)
-        })
-        .with_state(api);
+        });
     let drain_signal = drain.clone();
     tokio::select! {
         () = shard_api::serve_with_half_close(listener, routes, security, drain) => Ok(()),
@@ -273,7 +265,7 @@ fn stopping() -> HttpError {
 }
 
 /// It is in the extensions of a response if the user's rights forbid the request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Refused {
     reason: Reason,
     /// The command or key, unless the whole route is forbidden.
@@ -281,7 +273,7 @@ struct Refused {
 }
 
 /// An error response: problem details, plus the current ETag if a precondition failed.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HttpError {
     problem: Problem,
     etag: Option<String>,

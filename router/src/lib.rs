@@ -36,7 +36,7 @@ pub use console::statistics::ContendedKey;
 #[cfg(feature = "testing")]
 pub use data::hot_paths;
 #[doc(hidden)]
-pub use http::guarded_route_list;
+pub use http::route_list;
 pub use http::transactions::TransactionStatus;
 pub use http::users::{UserList, UserStatus};
 pub use metrics::WritePause;

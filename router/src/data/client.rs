@@ -297,7 +297,7 @@ impl Client {
     /// then closes after the replies to the commands that it has accepted.
     pub(crate) fn apply_users(&self) -> bool {
         let state = &mut *self.state.borrow_mut();
-        let Some(user) = state.session.user() else { return true };
+        let Some(user) = state.session.user() else { return submitted::apply_users(self, state) };
         if let Some(rights) = state.thread.router.accounts.rights_of(user) {
             state.session.set_rights(rights);
             if state.close_if_channels_changed() {

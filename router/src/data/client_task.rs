@@ -130,6 +130,10 @@ pub(crate) async fn run_pipeline(
     deadline: Instant,
     worker: &Rc<Worker>,
 ) {
+    // The worker may have applied a change of the users while the pipeline was queued.
+    if (pipeline.is_revoked)() {
+        return;
+    }
     let caller = pipeline.caller.take();
     let client = Client::new(Sink::Pipeline(pipeline), &worker.thread);
     caller.into_iter().for_each(|it| client.state.borrow_mut().audit.attribute_to(it));

@@ -2,16 +2,15 @@
 //! requests for pages (ADR 58).
 
 use axum::Json;
-use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
-use resp::commands::Role;
 use shard_api::{BasePageQuery, ClusterCut, CutRequest, LogPageQuery, MarkerRequest, Problem};
 
 use super::Api;
-use super::routes::Routes;
+use super::routes::{ADMINISTRATION, Routes};
 use super::snapshots::{known_table, malformed, problem_of, take_cut};
 
 /// Enough for the names and indexes of thousands of shards.
@@ -20,17 +19,13 @@ const MAX_BODY_BYTES: usize = 256 << 10;
 #[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route(Method::POST, "/archive/cuts", Role::Admin, cut)
-        .route(Method::GET, "/archive/log/{shard}", Role::Admin, log_page)
-        .route(Method::GET, "/archive/base/{shard}", Role::Admin, base_page)
+        .route(Method::POST, "/archive/cuts", ADMINISTRATION, cut)
+        .route(Method::GET, "/archive/log/{shard}", ADMINISTRATION, log_page)
+        .route(Method::GET, "/archive/base/{shard}", ADMINISTRATION, base_page)
         .limit_bodies(MAX_BODY_BYTES)
 }
 
-async fn cut(
-    State(api): State<Api>,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Json<ClusterCut>, Problem> {
-    let body = body.map_err(|error| malformed(&error))?;
+async fn cut(State(api): State<Api>, body: Bytes) -> Result<Json<ClusterCut>, Problem> {
     let CutRequest { barrier, archived, restorable_ms } =
         serde_json::from_slice(&body).map_err(|error| malformed(&error))?;
     barrier.max_pause()?;

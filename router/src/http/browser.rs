@@ -1,7 +1,7 @@
 //! Shell. The read-only routes of the key browser: searches, sizes by prefix, and values.
 //!
-//! They send only commands that the role `read` allows, with CLIENT NO-TOUCH, so that browsing does
-//! not protect keys from eviction.
+//! Each route declares the commands that it always needs, and the reader checks those that depend
+//! on what it finds. They run with CLIENT NO-TOUCH, so that browsing protects no key from eviction.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::{HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use resp::commands::{KeyPermission, Rights, Role};
+use resp::commands::Denial;
 use resp::redis::{DataType, ErrorKind, cursor_at, parse_cursor, parse_integer};
 use resp::{Command, Value};
 use ring::Point;
@@ -22,7 +22,8 @@ use self::query::Query;
 pub(super) use self::reader::Limits;
 use self::reader::Reader;
 use self::search::{Found, Search};
-use super::routes::Routes;
+use super::access::{Need, check, inspection};
+use super::routes::{Permit, Routes};
 use super::{Api, HttpError, body};
 use crate::memory::Usage;
 
@@ -41,6 +42,10 @@ const SEARCH_KEYS: usize = 100;
 /// How many sizes are read at once. That of a collection takes up to 16 lookups, and other
 /// clients' commands queue behind them.
 const MAX_SIZES_AT_ONCE: usize = 32;
+const KEYS_PARAMETERS: [&str; 5] = ["database", "prefix", "pattern", "type", "cursor"];
+const VALUE_PARAMETERS: [&str; 4] = ["database", "key", "cursor", "containing"];
+const DOWNLOAD_PARAMETERS: [&str; 6] =
+    ["database", "key", "field", "index", "source", "containing"];
 const VALID_CURSOR: &str = "the cursor of the previous page";
 /// A value is an application's data, so no browser may render or run it on the console's origin.
 const DOWNLOAD_HEADERS: [(HeaderName, &str); 4] = [
@@ -53,22 +58,38 @@ const DOWNLOAD_HEADERS: [(HeaderName, &str); 4] = [
 #[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .confined_route(Method::GET, "/keys", Role::Read, keys)
-        .confined_route(Method::GET, "/keys/prefixes", Role::Read, prefixes::get)
-        .confined_route(Method::GET, "/keys/value", Role::Read, value)
-        .confined_route(Method::GET, "/keys/download", Role::Read, download)
+        .route(Method::GET, "/keys", |uri| lists(uri, &KEYS_PARAMETERS), keys)
+        .route(
+            Method::GET,
+            "/keys/prefixes",
+            |uri| lists(uri, &prefixes::PARAMETERS),
+            prefixes::get,
+        )
+        .route(Method::GET, "/keys/value", |uri| opens(uri, &VALUE_PARAMETERS), value)
+        .route(Method::GET, "/keys/download", |uri| opens(uri, &DOWNLOAD_PARAMETERS), download)
+}
+
+/// What a request needs that lists keys.
+fn lists(uri: &Uri, parameters: &[&str]) -> Result<Need, HttpError> {
+    Ok(Need::names(Query::parse(uri.query(), parameters)?.database()?))
+}
+
+/// What a request needs that opens a key.
+fn opens(uri: &Uri, parameters: &[&str]) -> Result<Need, HttpError> {
+    let query = Query::parse(uri.query(), parameters)?;
+    Ok(Need::Commands(query.database()?, vec![Command::new(&[&b"TYPE"[..], query.key()?])]))
 }
 
 async fn keys(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "prefix", "pattern", "type", "cursor"])?;
+    let query = Query::parse(uri.query(), &KEYS_PARAMETERS)?;
     let pattern = query.bytes("pattern").filter(|it| !it.is_empty()).unwrap_or(b"*");
     let kind = query.get("type", "a name that TYPE reports, such as hash", DataType::parse)?;
     let cursor = Point(query.get("cursor", VALID_CURSOR, parse_cursor)?.unwrap_or(0));
-    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let reader = Reader::open(&api, permit, query.database()?).await?;
     let search = Search::new(reader.hash, query.bytes("prefix").unwrap_or_default(), pattern);
     let mut found = Found::default();
     if search.needs_scan {
@@ -79,7 +100,9 @@ async fn keys(
     }
     let mut names = if cursor == Point::MIN { search.names } else { Vec::new() };
     names.extend(found.names);
-    names.retain(|name| reader.rights.rules().allows_key(name, KeyPermission::R));
+    let (rights, database) = (reader.permit.confirm()?, reader.hash.database);
+    // A forbidden command fails the request instead, so that the database does not seem empty.
+    names.retain(|it| !matches!(check(&rights, database, &inspection(it)), Err(Denial::Key(_))));
     let mut keys = describe(&reader, &names).await?;
     keys.retain(|key| kind.is_none() || key.kind == kind);
     let response = json!({
@@ -92,14 +115,14 @@ async fn keys(
 
 async fn value(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "key", "cursor", "containing"])?;
+    let query = Query::parse(uri.query(), &VALUE_PARAMETERS)?;
     let text = query.get("containing", "UTF-8 text", |it| String::from_utf8(it.to_vec()).ok())?;
-    let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
+    let name = query.key()?;
     let cursor = query.get("cursor", VALID_CURSOR, Cursor::parse)?.unwrap_or_default();
-    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let reader = Reader::open(&api, permit, query.database()?).await?;
     let key = describe(&reader, &[Bytes::copy_from_slice(name)]).await?.pop();
     let key = key.ok_or(BrowseError::NoSuchKey)?;
     // Any command on a damaged key replies with the cause.
@@ -139,16 +162,15 @@ async fn value(
 /// that a page has truncated and given this `source`.
 async fn download(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let known = ["database", "key", "field", "index", "source", "containing"];
-    let query = Query::parse(uri.query(), &known)?;
+    let query = Query::parse(uri.query(), &DOWNLOAD_PARAMETERS)?;
     let source = query.get("source", "the source of a truncated element", Source::parse)?;
     let text = query.get("containing", "UTF-8 text", |it| String::from_utf8(it.to_vec()).ok())?;
-    let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
+    let name = query.key()?;
     let index = query.get("index", "a whole number", parse_integer)?.map(|it| it.to_string());
-    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let reader = Reader::open(&api, permit, query.database()?).await?;
     let (kind, _) = reader.call(Command::new(&[&b"TYPE"[..], name])).await?;
     if let Some(source) = source {
         let kind = kind.as_bytes().and_then(|it| DataType::parse(it));

@@ -1,11 +1,9 @@
 //! Shell. Serves the console's files, which are embedded in the binary. They hold no data, so they
 //! need no login.
 
-use axum::Router;
 use axum::http::header::{self, HeaderName};
-use axum::routing::get;
 
-use super::Api;
+use super::routes::Routes;
 
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
@@ -51,9 +49,9 @@ const HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 #[inline]
-pub(super) fn routes() -> Router<Api> {
-    FILES.iter().fold(Router::new(), |routes, &(path, content_type, text)| {
+pub(super) fn routes() -> Routes {
+    FILES.iter().fold(Routes::default(), |routes, &(path, content_type, text)| {
         let file = move || async move { (HEADERS, [(header::CONTENT_TYPE, content_type)], text) };
-        routes.route(path, get(file))
+        routes.public(path, file)
     })
 }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use net::http::HttpClient;
-use resp::commands::Role;
+use rebalance::MemberChange;
 
-use super::routes::Routes;
+use super::routes::{ADMINISTRATION, Routes};
 use super::{Administration, Api, HttpError};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes;
@@ -24,18 +25,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 #[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route(Method::POST, "/add-shard", Role::Admin, forward)
-        .route(Method::POST, "/remove-shard", Role::Admin, forward)
-        .route(Method::POST, "/scale", Role::Admin, forward)
-        .route(Method::POST, "/balance", Role::Admin, forward)
-        .route(Method::POST, "/cancel-balance", Role::Admin, forward)
-        .route(Method::POST, "/replication-factor", Role::Admin, forward)
-        .route(Method::POST, "/colocate", Role::Admin, forward)
-        .route(Method::POST, "/accept-lost-replicas", Role::Admin, forward)
-        .route(Method::POST, "/accept-data-loss", Role::Admin, forward)
-        .route(Method::POST, "/hash-tags", Role::Admin, forward)
-        .route(Method::POST, "/add-server", Role::Admin, forward)
-        .route(Method::POST, "/remove-server", Role::Admin, forward)
+        .route(Method::POST, "/add-shard", ADMINISTRATION, forward)
+        .route(Method::POST, "/remove-shard", ADMINISTRATION, forward)
+        .route(Method::POST, "/scale", ADMINISTRATION, forward)
+        .route(Method::POST, "/balance", ADMINISTRATION, forward)
+        .route(Method::POST, "/cancel-balance", ADMINISTRATION, forward)
+        .route(Method::POST, "/replication-factor", ADMINISTRATION, forward)
+        .route(Method::POST, "/colocate", ADMINISTRATION, forward)
+        .route(Method::POST, "/accept-lost-replicas", ADMINISTRATION, forward)
+        .route(Method::POST, "/accept-data-loss", ADMINISTRATION, forward)
+        .route(Method::POST, "/hash-tags", ADMINISTRATION, forward)
+        .route(Method::POST, "/add-server", ADMINISTRATION, forward)
+        .route(Method::POST, "/remove-server", ADMINISTRATION, forward)
         .limit_bodies(MAX_BODY_BYTES)
 }
 
@@ -49,7 +50,10 @@ async fn forward(
     match &api.0.administration {
         Administration::Coordinator(coordinator) => {
             let path = uri.path_and_query().map_or("/", |path| path.as_str());
-            call_coordinator(&api, coordinator, method, path, body).await.map(relay)
+            let response = call_coordinator(&api, coordinator, method, path, body).await?;
+            // The audit log names the shards that join or leave.
+            let change = serde_json::from_slice::<MemberChange>(response.body()).ok();
+            Ok((change.map(Extension), relay(response)).into_response())
         }
         #[cfg(feature = "kubernetes")]
         Administration::Kubernetes { cluster, observed, .. } => {

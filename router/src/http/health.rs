@@ -8,14 +8,15 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use rebalance::Status;
-use resp::commands::{Rights, Role};
+use resp::commands::Rights;
 use serde::Serialize;
 use shard_api::health::{Health, Kind, Problem};
 use shell::drain::DrainToken;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::confinement::{filter_problems, filter_status};
+use super::access::Need;
+use super::redaction::{filter_problems, filter_status};
 use super::{Api, status};
 
 /// How long all requests share one check, so that its cost does not grow with their number.
@@ -34,7 +35,7 @@ pub(super) struct Check {
 impl Check {
     /// The part of the check that a user may see.
     pub(super) fn visible_to(mut self: Arc<Self>, rights: &Rights) -> Arc<Self> {
-        if rights.role() < Role::Admin {
+        if !Need::Everything.is_met_by(rights) {
             let Self { status, problems } = Arc::make_mut(&mut self);
             if let Some(status) = status {
                 filter_status(status, rights);

@@ -2,19 +2,19 @@
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use resp::commands::Rights;
 use resp::redis::ErrorKind;
 use resp::{Command, Value};
 
+use super::access::Need;
 use super::body::{self, ReadError};
 use super::conditions::{Conditions, Guard};
-use super::routes::{check_command, check_database};
+use super::routes::{Permit, Routes};
 use super::{Api, HttpError};
 
 /// The only database that this API serves.
-pub(super) const DATABASE: u8 = 0;
+const DATABASE: u8 = 0;
 /// The TTL in seconds, in PUT requests and GET responses.
 const TTL_HEADER: &str = "ringkv-ttl";
 
@@ -23,13 +23,20 @@ const MAX_WRITE_TRIES: usize = 16;
 /// A version that no value ever has.
 const NO_VERSION: &str = "0";
 
-pub(super) async fn get(
-    State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpError> {
-    let key = allowed_key(&rights, &uri, |key| Command::new(&[b"GET", key]))?;
+#[inline]
+pub(super) fn routes() -> Routes {
+    const PATH: &str = "/kv/{*key}";
+    fn need(args: &[&[u8]]) -> Need {
+        Need::Commands(DATABASE, vec![Command::new(args)])
+    }
+    Routes::default()
+        .route(Method::GET, PATH, |uri| Ok(need(&[b"GET", &key(uri)?])), get)
+        .route(Method::PUT, PATH, |uri| Ok(need(&[b"SET", &key(uri)?, b""])), put)
+        .route(Method::DELETE, PATH, |uri| Ok(need(&[b"DEL", &key(uri)?])), delete)
+}
+
+async fn get(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Result<Response, HttpError> {
+    let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     let (reply, account) = api.execute(DATABASE, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
     match parse_reply(&reply)? {
@@ -57,12 +64,12 @@ pub(super) async fn get(
     }
 }
 
-pub(super) async fn put(
+async fn put(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, HttpError> {
-    let key = allowed_key(&rights, request.uri(), |key| Command::new(&[b"SET", key, b""]))?;
+    let key = key(request.uri())?;
     let conditions = Conditions::of(request.headers()).map_err(bad_request)?;
     let ttl_ms = ttl_ms(request.headers())?.map(|ms| ms.to_string());
     if request.headers().contains_key(header::CONTENT_RANGE) {
@@ -87,32 +94,22 @@ pub(super) async fn put(
     if let Some(ms) = &ttl_ms {
         args.extend([b"PX", ms.as_bytes()]);
     }
-    let WriteResult { version, is_new } = conditional_write(&api, &args, &conditions).await?;
+    let WriteResult { version, is_new } =
+        conditional_write(&api, &permit, &args, &conditions).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
     Ok((status, [(header::ETAG, etag(&version))]).into_response())
 }
 
-pub(super) async fn delete(
+async fn delete(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    let key = allowed_key(&rights, &uri, |key| Command::new(&[b"DEL", key]))?;
+    let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
-    conditional_write(&api, &[b"RINGKV.REMOVE", &key], &conditions).await?;
+    conditional_write(&api, &permit, &[b"RINGKV.REMOVE", &key], &conditions).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-/// The request's key, if the user may run the command that is `equivalent` to the request.
-fn allowed_key(
-    rights: &Rights,
-    uri: &Uri,
-    equivalent: fn(&[u8]) -> Command,
-) -> Result<Vec<u8>, HttpError> {
-    check_database(rights, DATABASE)?;
-    let key = key(uri)?;
-    check_command(rights, &equivalent(&key), DATABASE).map(|()| key)
 }
 
 /// The result of a successful write.
@@ -126,6 +123,7 @@ struct WriteResult {
 /// evaluated here, and the write is then guarded by the version that satisfied them.
 async fn conditional_write(
     api: &Api,
+    permit: &Permit,
     args: &[&[u8]],
     conditions: &Conditions,
 ) -> Result<WriteResult, HttpError> {
@@ -134,6 +132,7 @@ async fn conditional_write(
     // Without an exact guard, the first try fails on purpose to fetch the current version.
     let mut guard = exact_guard.clone().unwrap_or_else(|| Guard::Version(NO_VERSION.to_owned()));
     for _ in 0..MAX_WRITE_TRIES {
+        permit.confirm()?;
         let reply = match &guard {
             // The previous version tells whether the key is new.
             Guard::Nothing if is_put => execute(api, &with(args, &[b"OLD"])).await?,

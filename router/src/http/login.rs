@@ -12,8 +12,7 @@ use net::http::{CertificateName, PeerAddress};
 use resp::redis::{Announcement, DEFAULT_USER, PasswordCheck, User};
 use shard_api::{HostNames, MAX_SECRET_BYTES, credentials};
 
-use super::routes::forbidden;
-use super::users::UserId;
+use super::access::forbidden;
 use super::{Api, HttpError};
 use crate::accounts::Attempt;
 use crate::audit::{Action, Caller, Class, SUCCEEDED};
@@ -54,13 +53,12 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
     {
         return problem.into_response();
     }
-    caller.user = user.name.into_owned();
+    caller.user = user.name.to_string();
     if api.0.audits_logins {
         let login = Action::named(Action::LOGIN);
         router.metrics.audit.start(caller.clone(), login, Class::Repeated).finish(SUCCEEDED);
     }
-    request.extensions_mut().insert(user.rights);
-    request.extensions_mut().insert(UserId(user.id));
+    request.extensions_mut().insert((api, user));
     request.extensions_mut().insert(caller);
     next.run(request).await
 }

@@ -10,7 +10,6 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use resp::Command;
-use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, SlowCommand};
 use ring::KeyHash;
 use serde::{Deserialize, Serialize};
@@ -19,11 +18,12 @@ use shard_api::{KeyName, LastBackup};
 use shell::clock::{Clock as _, SystemClock};
 use tokio::time::timeout;
 
+use super::access::{Need, inspection};
 use super::kv::percent_decode;
-use super::routes::{Routes, check_command, check_database};
-use super::users::{self, UserId, UserList};
+use super::routes::{Permit, Routes, STATISTICS};
+use super::users::{self, UserList};
 use super::{Administration, Api, HttpError, health, status};
-use crate::audit::{Caller, RecentEntry};
+use crate::audit::RecentEntry;
 use crate::console::history::{Event, Sample};
 use crate::console::ring_layout::{RingLayout, position};
 use crate::health::Certificate;
@@ -40,9 +40,12 @@ static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
 
 #[inline]
 pub(super) fn routes() -> Routes {
-    Routes::default()
-        .confined_route(Method::GET, "/overview", Role::Monitor, overview)
-        .confined_route(Method::GET, "/locate", Role::Read, locate)
+    Routes::default().route(Method::GET, "/overview", STATISTICS, overview).route(
+        Method::GET,
+        "/locate",
+        |uri| Ok(Lookup::of(uri)?.need()),
+        locate,
+    )
 }
 
 /// The layout of the ring, so that its cost does not grow with the open consoles.
@@ -76,7 +79,7 @@ struct Overview<'a> {
     backup: Option<LastBackup>,
     #[serde(flatten)]
     users: UserList,
-    /// `None` unless the user may run SLOWLOG.
+    /// `None` unless the user is an admin.
     slow_commands: Option<Vec<Value>>,
     /// This router's latest audit entries. `None` unless the user is an admin.
     audit: Option<Vec<RecentEntry>>,
@@ -98,19 +101,19 @@ struct Known {
 
 async fn overview(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
-    Extension(user): Extension<UserId>,
-    Extension(caller): Extension<Caller>,
+    Extension(permit): Extension<Permit>,
     known: Result<Query<Known>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let Query(known) = known.map_err(|error| {
         invalid_query(format!("{error}; use /overview?ring=VERSION&since=UNIX_MILLISECONDS"))
     })?;
     let inner = &*api.0;
+    let rights = permit.confirm()?;
+    let is_admin = Need::Everything.is_met_by(&rights);
     let (check, backup, users) = tokio::join!(
         health::check(&api),
         status::last_backup(&api),
-        users::list(&api, user, &rights)
+        users::list(&api, permit.user.id, &rights)
     );
     let check = check.visible_to(&rights);
     let ring = inner.overview.ring(Arc::clone(&inner.tables.borrow()));
@@ -136,17 +139,17 @@ async fn overview(
         kubernetes,
         login: json!({
             "required": inner.router.accounts.are_required(),
-            "role": if rights.script_rules().is_some() { "custom" } else { rights.role().as_str() },
+            "role": if rights.has_own_rules() && !is_admin { "custom" } else { rights.role().as_str() },
             "databases": rights.databases(),
-            "user": caller.user,
+            "user": permit.user.name,
             "sees_other_users": users::sees_others(&rights),
         }),
         check: &check,
         backup,
         users,
-        slow_commands: (rights.role() == Role::Admin)
+        slow_commands: is_admin
             .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
-        audit: (rights.role() == Role::Admin).then(|| inner.router.metrics.audit.recent()),
+        audit: is_admin.then(|| inner.router.metrics.audit.recent()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
         events: history.events(),
@@ -167,25 +170,41 @@ fn describe_slow(slow: &SlowCommand) -> Value {
     })
 }
 
-/// Says where a key belongs. The key is read only if the query ends with `&inspect`.
+/// The query of `GET /locate`.
+struct Lookup {
+    key: Vec<u8>,
+    database: u8,
+    /// Whether to read the key's type, size and TTL, for which the query ends with `&inspect`.
+    inspects: bool,
+}
+
+impl Lookup {
+    fn of(uri: &Uri) -> Result<Self, HttpError> {
+        let query = uri.query().unwrap_or_default();
+        let inspected = query.strip_suffix("&inspect");
+        let (key, database) = key_and_database(inspected.unwrap_or(query)).ok_or_else(|| {
+            invalid_query(format!(
+                "use /locate?key=KEY&database=N, with a URL-encoded key and an optional database \
+                 below {DATABASES}"
+            ))
+        })?;
+        Ok(Self { key, database, inspects: inspected.is_some() })
+    }
+
+    fn need(&self) -> Need {
+        let mut commands = vec![Command::new(&["INFO"])];
+        commands.extend(self.inspects.then(|| inspection(&self.key)).into_iter().flatten());
+        Need::Commands(self.database, commands)
+    }
+}
+
+/// Says where a key belongs.
 async fn locate(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
 ) -> Result<Json<Value>, HttpError> {
-    let query = uri.query().unwrap_or_default();
-    let inspected = query.strip_suffix("&inspect");
-    let (key, database) = key_and_database(inspected.unwrap_or(query)).ok_or_else(|| {
-        invalid_query(format!(
-            "use /locate?key=KEY&database=N, with a URL-encoded key and an optional database below \
-             {DATABASES}"
-        ))
-    })?;
-    check_database(&rights, database)?;
-    let inspection = inspected.map(|_| inspection(&key));
-    for (_, command) in inspection.iter().flatten() {
-        check_command(&rights, command, database)?;
-    }
+    let Lookup { key, database, inspects } = Lookup::of(&uri)?;
     let table = Arc::clone(&api.0.tables.borrow());
     if table.document.is_none() {
         let detail = "the ring is not known yet; try again";
@@ -203,24 +222,18 @@ async fn locate(
         "shard": shard,
         "target": ring.assignment.get(point).filter(|target| Some(target.as_str()) != shard),
     });
-    if let Some(commands) = inspection {
-        let contents = timeout(INSPECT_TIMEOUT, inspect(&api, database, commands)).await;
+    if inspects {
+        let contents = timeout(INSPECT_TIMEOUT, inspect(&api, &permit, database, &key)).await;
         location["contents"] = contents.ok().flatten().into();
     }
     Ok(Json(location))
 }
 
-/// The commands that read the type, size and TTL of a key, each with its field in the response.
-fn inspection(key: &[u8]) -> [(&'static str, Command); 3] {
-    [("type", "TYPE"), ("bytes", "MEMORY USAGE"), ("ttl_ms", "PTTL")].map(|(field, name)| {
-        (field, Command::new(&Vec::from_iter(name.split(' ').map(str::as_bytes).chain([key]))))
-    })
-}
-
-/// Runs the commands of an [`inspection`]. Returns `None` if the key's shard does not tell.
-async fn inspect(api: &Api, database: u8, commands: [(&str, Command); 3]) -> Option<Value> {
+/// Reads the type, size and TTL of a key. Returns `None` if its shard does not tell.
+async fn inspect(api: &Api, permit: &Permit, database: u8, key: &[u8]) -> Option<Value> {
     let mut contents = json!({});
-    for (field, command) in commands {
+    for (field, command) in ["type", "bytes", "ttl_ms"].into_iter().zip(inspection(key)) {
+        permit.confirm().ok()?;
         let reply = api.execute_in(database, command).await.ok()?;
         contents[field] = match resp::Value::parse(&reply).ok()? {
             resp::Value::Simple(text) => String::from_utf8_lossy(&text).into(),

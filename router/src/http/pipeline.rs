@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::body::{self, ReadError};
+use super::routes::Permit;
 use super::{Api, HttpError, stopping};
 use crate::audit::Caller;
 use crate::data::Request;
@@ -47,6 +48,7 @@ pub(super) struct Options {
 pub(super) async fn post(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
+    Extension(permit): Extension<Permit>,
     options: Result<Query<Options>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
@@ -65,51 +67,57 @@ pub(super) async fn post(
     let max_body_bytes = (max_bytes + max_value_bytes).min(api.0.request_bytes_max);
     let mut account = api.0.router.budget.account();
     let receive = async {
-        let permit = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
+        let turn = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
         match body::read(body, max_body_bytes, &mut account, memory_for).await {
-            Ok(body) => Ok((permit, body)),
+            Ok(body) => Ok((turn, body)),
             Err(ReadError::TooLarge) => Err(too_large(max_body_bytes, "bytes")),
             Err(ReadError::Broken(cause)) => Err(malformed(cause)),
             Err(ReadError::NoMemory) => Err(body::no_memory()),
         }
     };
     let received = timeout_at(deadline, receive).await.ok().filter(|_| Instant::now() < deadline);
-    let (permit, body) = received.ok_or_else(|| {
+    let (turn, body) = received.ok_or_else(|| {
         let detail = "the pipeline could not start before its deadline; nothing was applied";
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "deadline passed", detail)
     })??;
+    let permit = permit.confirm().map(|_| Arc::new(permit))?;
     let commands = decode(body, Limits::for_values(value_limit))?;
     let (sender, replies) = oneshot::channel();
     let mut pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
     pipeline.caller = Some(caller);
     pipeline.is_ordered_per_key =
         headers.get_all("prefer").iter().any(|it| it == shard_api::ORDER_PER_KEY);
-    let permits = [permit].into();
+    let sender = Arc::clone(&permit);
+    pipeline.is_revoked = Box::new(move || sender.confirm().is_err());
+    let permits = [turn].into();
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permits })?;
     let replies = replies.await;
     // This is how a backup, a restore or an import records its state.
     api.0.memory.invalidate_records();
-    let (status, cause) = match replies {
-        Ok(Ok((replies, account))) => return Ok(body::respond(replies, account)),
+    match replies {
+        Ok(Ok((replies, account))) => Ok(body::respond(replies, account)),
         Ok(Err(RepliesTooLarge)) => {
             let detail = format!(
                 "the replies are over the limit of {max_bytes} bytes; nothing was applied; \
                  read less"
             );
-            let status = StatusCode::UNPROCESSABLE_ENTITY;
-            return Err(HttpError::new(status, "replies too large", detail));
+            Err(HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, "replies too large", detail))
         }
-        Err(_) if Instant::now() >= deadline => {
-            let cause = "the pipeline did not complete before its deadline".to_owned();
-            (StatusCode::GATEWAY_TIMEOUT, cause)
-        }
-        Err(_) => {
-            let cause = "the router is stopping or short of memory; see its log".to_owned();
-            (StatusCode::BAD_GATEWAY, cause)
-        }
+        Err(_) => Err(interrupted(&permit, deadline)),
+    }
+}
+
+/// The response to a pipeline that has ended without its replies.
+fn interrupted(permit: &Permit, deadline: Instant) -> HttpError {
+    let (status, cause) = if Instant::now() >= deadline {
+        (StatusCode::GATEWAY_TIMEOUT, "the pipeline did not complete before its deadline")
+    } else if permit.confirm().is_err() {
+        (StatusCode::BAD_GATEWAY, "the user is no longer an admin")
+    } else {
+        (StatusCode::BAD_GATEWAY, "the router is stopping or short of memory; see its log")
     };
     let detail = format!("{cause}; some commands may have been applied");
-    Err(HttpError::new(status, "outcome unknown", detail))
+    HttpError::new(status, "outcome unknown", detail)
 }
 
 /// The memory for a body of `n_bytes`: the body, and either copies of long commands or the decoded

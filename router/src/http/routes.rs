@@ -1,146 +1,152 @@
-//! Shell. A set of HTTP routes, each of which states the role that it needs.
+//! Shell. The table of HTTP routes, each of which declares what a request needs.
 
-use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, FromRequest as _, Request, State};
 use axum::handler::Handler;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
-use axum::response::Response;
-use axum::routing::{MethodFilter, on};
-use resp::Command;
-use resp::commands::{Denial, Id, Rights, Role, lookup};
-use shard_api::Problem;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, get, on};
+use axum::{Extension, Router};
+use bytes::Bytes;
+use resp::commands::Rights;
+use resp::redis::User;
 
-use super::{Api, HttpError, Refused};
-use crate::audit::Reason;
+use super::access::Need;
+use super::{Api, HttpError, audit, login};
+use crate::audit::{Action, Caller};
+use crate::state::RouterState;
 
-/// What a route demands of a user.
-#[derive(Clone, Copy)]
-struct Guard {
-    role: Role,
-    admits_confined: bool,
-}
+/// The administrative route that reads its body itself, within the memory budget.
+pub(super) const PIPELINE_PATH: &str = "/pipeline";
 
-/// Routes that refuse a request unless its extensions hold sufficient [`Rights`].
+/// Says what the request for a URI needs. It fails if the URI is invalid.
+pub(super) type Declaration = fn(&Uri) -> Result<Need, HttpError>;
+/// Declares a route that no command stands for, and that only an admin may therefore use.
+pub(super) const ADMINISTRATION: Declaration = |_| Ok(Need::Everything);
+/// Declares a route that shows statistics. Its handler must redact the names of keys.
+pub(super) const STATISTICS: Declaration = |_| Ok(Need::statistics());
+
+/// The only way to serve a handler that uses the [`Api`].
 #[derive(Default)]
 pub(super) struct Routes {
-    pub(super) router: Router<Api>,
-    /// The method and path of each route, and the role that it needs.
-    pub(super) list: Vec<(Method, &'static str, Role)>,
+    guarded: Router<Api>,
+    public: Router<Api>,
+    /// The method and path of each route, and whether it needs a login.
+    pub(super) list: Vec<(Method, &'static str, bool)>,
+}
+
+/// The user of a request, and what it needs. It is in the extensions of every authorized request.
+#[derive(Clone)]
+pub(super) struct Permit {
+    router: Arc<RouterState>,
+    pub(super) user: User,
+    need: Need,
+}
+
+impl Permit {
+    /// The user's current rights, if they still meet the need. They can change during a request, so
+    /// a handler calls this again after each wait, before it acts.
+    pub(super) fn confirm(&self) -> Result<Rights, HttpError> {
+        // The next login tells a deleted user from one who cannot be confirmed at the moment.
+        let rights = self.router.accounts.rights_of(&self.user).ok_or_else(|| {
+            let detail = "the login is no longer valid; nothing was applied; try again";
+            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "login ended", detail)
+        })?;
+        self.need.authorize(&rights).map(|()| rights)
+    }
 }
 
 impl Routes {
-    /// Adds a route for users who may read all keys. A GET route also serves HEAD.
+    /// Adds a route for the users who meet the declared need. A GET route also serves HEAD.
     pub(super) fn route<T: 'static>(
-        self,
-        method: Method,
-        path: &'static str,
-        role: Role,
-        handler: impl Handler<T, Api>,
-    ) -> Self {
-        self.guarded(method, path, Guard { role, admits_confined: false }, handler)
-    }
-
-    /// Adds a route that admits the others too. Its handler must call [`check_command`], or leave
-    /// the keys that the user may not see out of its response.
-    pub(super) fn confined_route<T: 'static>(
-        self,
-        method: Method,
-        path: &'static str,
-        role: Role,
-        handler: impl Handler<T, Api>,
-    ) -> Self {
-        self.guarded(method, path, Guard { role, admits_confined: true }, handler)
-    }
-
-    fn guarded<T: 'static>(
         mut self,
         method: Method,
         path: &'static str,
-        guard: Guard,
+        declaration: Declaration,
         handler: impl Handler<T, Api>,
     ) -> Self {
         let filter = MethodFilter::try_from(method.clone())
             .unwrap_or_else(|_| unreachable!("routes use standard methods"));
-        let guarded = on(filter, handler).route_layer(from_fn_with_state(guard, authorize));
-        self.list.push((method, path, guard.role));
-        Self { router: self.router.route(path, guarded), ..self }
+        let route = on(filter, handler).route_layer(from_fn_with_state((path, declaration), guard));
+        self.list.push((method, path, true));
+        Self { guarded: self.guarded.route(path, route), ..self }
+    }
+
+    /// Adds a GET route that needs no login. It must change nothing, and name no key.
+    pub(super) fn public<T: 'static>(
+        mut self,
+        path: &'static str,
+        handler: impl Handler<T, Api>,
+    ) -> Self {
+        self.list.push((Method::GET, path, false));
+        Self { public: self.public.route(path, get(handler)), ..self }
     }
 
     /// Limits the size of request bodies for the routes added so far.
     pub(super) fn limit_bodies(self, max_bytes: usize) -> Self {
-        Self { router: self.router.layer(DefaultBodyLimit::max(max_bytes)), ..self }
+        Self { guarded: self.guarded.layer(DefaultBodyLimit::max(max_bytes)), ..self }
     }
 
     /// Forbids caching the responses of the routes added so far.
     pub(super) fn no_store(self) -> Self {
         let add = async |response: Response| ([(header::CACHE_CONTROL, "no-store")], response);
-        Self { router: self.router.route_layer(map_response(add)), ..self }
+        Self { guarded: self.guarded.route_layer(map_response(add)), ..self }
     }
 
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.list.extend(other.list);
-        Self { router: self.router.merge(other.router), ..self }
+        let (guarded, public) =
+            (self.guarded.merge(other.guarded), self.public.merge(other.public));
+        Self { guarded, public, list: self.list }
+    }
+
+    pub(super) fn into_router(self, api: Api) -> Router {
+        let guarded = self.guarded.route_layer(from_fn_with_state(api.clone(), login::check));
+        guarded.merge(self.public).with_state(api)
     }
 }
 
-async fn authorize(
-    State(guard): State<Guard>,
+/// Middleware that follows the login. It authorizes a request, and adds it to the audit log.
+async fn guard(
+    State((path, declaration)): State<(&'static str, Declaration)>,
+    Extension((api, user)): Extension<(Api, User)>,
+    Extension(caller): Extension<Caller>,
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
-    let rights = request.extensions().get::<Rights>();
-    let needed = match rights.filter(|rights| rights.role() >= guard.role) {
-        None if guard.role == Role::Admin => "the role admin, or the rules ~* &* +@all".to_owned(),
-        None => format!("the role {}", guard.role),
-        Some(rights) if !rights.reads_all_keys() && !guard.admits_confined => {
-            format!("the role {} for all databases and keys", guard.role)
+    let router = Arc::clone(&api.0.router);
+    let permit = Permit { router, user, need: declaration(request.uri())? };
+    let route = Action::named(&format!("{} {path}", request.method()));
+    let mut entry = audit::Entry::new(&api, caller, route);
+    let response = match admit(&permit, path, request).await {
+        Ok((mut request, body)) => {
+            entry.start(path, &permit.need, &body);
+            request.extensions_mut().insert(permit);
+            next.run(request).await
         }
-        // The routes that are open to every role show what INFO does.
-        Some(it) if guard.role == Role::Monitor && !it.rules().allows_every_form(Id::Info) => {
-            "the rule +info".to_owned()
-        }
-        Some(_) => return Ok(next.run(request).await),
+        Err(error) => error.into_response(),
     };
-    let detail = format!("this request needs {needed}; log in as a user who has that");
-    Err(refused(detail, Reason::Command, None))
+    entry.finish(&response);
+    Ok(response)
 }
 
-/// Fails with 403 unless the user may access this database.
-pub(super) fn check_database(rights: &Rights, database: u8) -> Result<(), HttpError> {
-    let own = rights.databases().filter(|own| !own.contains(database));
-    own.map_or(Ok(()), |own| Err(denied(Denial::Database(database, own))))
-}
-
-/// Fails with 403 unless the user may run this command, which does what the request asks for.
-pub(super) fn check_command(
-    rights: &Rights,
-    command: &Command,
-    database: u8,
-) -> Result<(), HttpError> {
-    let spec = lookup(command.name());
-    spec.map_or(Ok(()), |spec| rights.check(spec, command, database).map_err(denied))
-}
-
-pub(super) fn denied(denial: Denial) -> HttpError {
-    let detail = match &denial {
-        Denial::Database(database, own) => {
-            format!("this user has the databases {own}, and cannot access database {database}")
-        }
-        denial => format!("this user {}", denial.predicate()),
-    };
-    let (reason, object) = Reason::of(denial).unzip();
-    refused(
-        format!("{detail}; log in as a user who can"),
-        reason.unwrap_or(Reason::Command),
-        object,
-    )
-}
-
-fn refused(detail: String, reason: Reason, object: Option<String>) -> HttpError {
-    HttpError { refused: Some(Box::new(Refused { reason, object })), ..forbidden(detail) }
-}
-
-pub(super) fn forbidden(detail: String) -> HttpError {
-    HttpError::new(StatusCode::FORBIDDEN, Problem::PERMISSION_DENIED, detail)
+/// Authorizes a request. Also returns the body of an administrative one, which is read here because
+/// a client could delay it until its user has been revoked.
+async fn admit(
+    permit: &Permit,
+    path: &str,
+    request: Request,
+) -> Result<(Request, Bytes), HttpError> {
+    permit.confirm()?;
+    if !matches!(permit.need, Need::Everything) || path == PIPELINE_PATH {
+        return Ok((request, Bytes::new()));
+    }
+    let (head, body) = request.into_parts();
+    let body = Bytes::from_request(Request::from_parts(head.clone(), body), &()).await;
+    let body = body.map_err(|it| HttpError::new(it.status(), "unreadable body", it.body_text()))?;
+    permit.confirm()?;
+    Ok((Request::from_parts(head, Body::from(body.clone())), body))
 }

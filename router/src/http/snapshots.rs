@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
@@ -14,7 +14,6 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use resp::commands::Role;
 use ring::RangeSet;
 use shard_api::{
     AcceptedLoss, ClientError, ClusterCut, ClusterSnapshot, Committed, Confirmation, HoldRequest,
@@ -24,7 +23,7 @@ use shell::clock::{Clock as _, SystemClock};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::watch;
 
-use super::routes::Routes;
+use super::routes::{ADMINISTRATION, Routes};
 use super::{Administration, Api};
 use crate::routing::table::{Owner, Table};
 
@@ -34,10 +33,10 @@ const MAX_BODY_BYTES: usize = 1_024;
 #[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route(Method::POST, "/snapshots", Role::Admin, create)
-        .route(Method::DELETE, "/snapshots/{id}", Role::Admin, end)
-        .route(Method::GET, "/snapshots/{id}/{shard}", Role::Admin, page)
-        .route(Method::POST, "/snapshots/{id}/{shard}", Role::Admin, keep_alive)
+        .route(Method::POST, "/snapshots", ADMINISTRATION, create)
+        .route(Method::DELETE, "/snapshots/{id}", ADMINISTRATION, end)
+        .route(Method::GET, "/snapshots/{id}/{shard}", ADMINISTRATION, page)
+        .route(Method::POST, "/snapshots/{id}/{shard}", ADMINISTRATION, keep_alive)
         .limit_bodies(MAX_BODY_BYTES)
 }
 
@@ -56,11 +55,8 @@ struct Progress {
     held_at_ms: u64,
 }
 
-async fn create(
-    State(api): State<Api>,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Json<ClusterSnapshot>, Problem> {
-    let request = parse_request(&body.map_err(|error| malformed(&error))?)?;
+async fn create(State(api): State<Api>, body: Bytes) -> Result<Json<ClusterSnapshot>, Problem> {
+    let request = parse_request(&body)?;
     let taken = take_cut(&api, request, |_| None).await;
     let snapshot = taken
         .inspect_err(|problem| tracing::info!(%problem, "cannot take a snapshot of the cluster"))?

@@ -10,7 +10,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use bytes::Bytes;
 use rebalance::Status;
-use resp::commands::{Rights, Role};
+use resp::commands::Rights;
 use resp::redis::{DATABASES, DiscoveryMode};
 use ring::DatabaseSet;
 use router_protocol::MARKER_KEY;
@@ -22,11 +22,12 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 
 use self::record::Record;
-use super::confinement::{filter_problems, filter_status, is_visible};
+use super::access::Need;
 use super::forward::{call_coordinator, relay};
-use super::routes::Routes;
+use super::redaction::{filter_problems, filter_status, is_visible};
+use super::routes::{Permit, Routes, STATISTICS};
 use super::transactions::TransactionStatus;
-use super::users::{self, UserId, UserList};
+use super::users::{self, UserList};
 use super::{Administration, Api, HttpError};
 use crate::console::databases;
 use crate::console::statistics::unreachable;
@@ -40,12 +41,10 @@ mod record;
 
 #[inline]
 pub(super) fn routes() -> Routes {
-    Routes::default().confined_route(Method::GET, "/status", Role::Monitor, status).route(
-        Method::GET,
-        "/plan",
-        Role::Read,
-        plan,
-    )
+    Routes::default()
+        .route(Method::GET, "/status", STATISTICS, status)
+        // A plan names keys, also in its warnings.
+        .route(Method::GET, "/plan", |_| Ok(Need::AllKeys), plan)
 }
 
 /// What the router remembers between requests.
@@ -108,8 +107,7 @@ struct StatusResponse {
 /// Returns the cluster status, with this router's own measurements added.
 async fn status(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
-    Extension(user): Extension<UserId>,
+    Extension(permit): Extension<Permit>,
     query: Result<Query<StatusQuery>, QueryRejection>,
 ) -> Result<Json<StatusResponse>, HttpError> {
     let Query(StatusQuery { count }) =
@@ -124,6 +122,7 @@ async fn status(
     status.json_databases = settings.is_known().then(|| settings.documents());
     status.json_documents = status.json_databases.map(|databases| databases.contains(0));
     let table = Arc::clone(&api.0.tables.borrow());
+    let rights = permit.confirm()?;
     let router = json!({
         "ring_epoch": table.ring_epoch,
         "complete": table.is_complete(),
@@ -133,7 +132,7 @@ async fn status(
     let mut problems = problems(&api, Some(&status)).await;
     filter_status(&mut status, &rights);
     filter_problems(&mut problems, &rights);
-    let users = users::list(&api, user, &rights).await;
+    let users = users::list(&api, permit.user.id, &rights).await;
     Ok(Json(StatusResponse { status, problems, router, users }))
 }
 

@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
-use resp::commands::{Rights, Role};
+use resp::Command;
+use resp::commands::Rights;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Api;
+use super::access::check;
 use crate::metrics::users::UserLoad;
 use crate::peers::message::Request;
 
 /// Routers that take longer are left out. They are reached through a shard, which may be blocked.
 const TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The [ID](resp::redis::User::id_of) of the user who has sent a request.
-#[derive(Clone, Copy)]
-pub(super) struct UserId(pub(super) u32);
 
 /// A user who is connected, or has been active recently.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,21 +36,21 @@ pub struct UserList {
     pub is_partial: bool,
 }
 
-/// Whether these rights show the load of other users.
+/// Whether these rights show the load of other users, as they show their connections.
 pub(super) fn sees_others(rights: &Rights) -> bool {
-    matches!(rights.role(), Role::Admin | Role::Monitor)
+    rights.sees_other_users() && check(rights, 0, &[Command::new(&["CLIENT", "LIST"])]).is_ok()
 }
 
-/// Lists the users that `viewer` may see.
-pub(super) async fn list(api: &Api, viewer: UserId, rights: &Rights) -> UserList {
+/// Lists the users that the user with the ID `viewer` may see.
+pub(super) async fn list(api: &Api, viewer: u32, rights: &Rights) -> UserList {
     if !api.0.router.accounts.has_users() {
         return UserList::default();
     }
     let deadline = Instant::now() + TIMEOUT;
     let response = api.0.router.peers.request(Request::Users, deadline).await;
     let mut names = api.0.router.accounts.names();
-    let visible =
-        response.users.into_iter().filter(|(id, _)| sees_others(rights) || *id == viewer.0);
+    let sees_others = sees_others(rights);
+    let visible = response.users.into_iter().filter(|(id, _)| sees_others || *id == viewer);
     let mut users = Vec::from_iter(
         visible.filter_map(|(id, load)| Some(UserStatus { name: names.remove(&id)?, load })),
     );

@@ -28,6 +28,7 @@ mod http;
 mod keys;
 mod kubernetes;
 mod local;
+mod long_http_requests;
 mod long_requests;
 mod loss;
 mod lost_commands;

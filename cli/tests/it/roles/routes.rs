@@ -7,6 +7,7 @@ use resp::commands::Role::{self, Admin, Monitor, Read, Write};
 use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
 mod confined;
+mod generated;
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
@@ -17,7 +18,7 @@ const ROUTES: [(&str, Role, u16); 31] = [
     ("POST /pipeline", Admin, 200),
     ("GET /status", Monitor, 200),
     ("GET /overview", Monitor, 200),
-    ("GET /locate", Read, 400),
+    ("GET /locate", Monitor, 400),
     ("GET /keys", Read, 200),
     ("GET /keys/prefixes", Read, 200),
     ("GET /keys/value", Read, 400),
@@ -52,10 +53,9 @@ fn line_of(route: &str) -> String {
 
 #[test]
 fn every_route_has_an_expected_role() {
-    let served = router::guarded_route_list().into_iter();
-    let mut served: Vec<_> =
-        served.map(|(method, path, role)| (format!("{method} {path}"), role)).collect();
-    let mut expected = ROUTES.map(|(route, role, _)| (route.to_owned(), role));
+    let served = router::route_list().into_iter().filter(|(_, _, needs_login)| *needs_login);
+    let mut served = Vec::from_iter(served.map(|(method, path, _)| format!("{method} {path}")));
+    let mut expected = ROUTES.map(|(route, _, _)| route);
     served.sort();
     expected.sort();
     assert_eq!(served, expected);
@@ -117,5 +117,18 @@ fn without_a_password_file_no_port_is_open() {
             let status = request(cluster.local.coordinator, &login, &line_of(route), BODY).0;
             assert_eq!(status, 401, "{route}");
         }
+    }
+}
+
+#[test]
+fn the_audit_log_says_what_a_change_of_the_cluster_asked_for() {
+    let cluster = Cluster::start("");
+    for (line, body, entry) in [
+        ("POST /scale?shards=1", r#"{"shards": 0}"#, r#"object="shards=0" outcome="40"#),
+        ("POST /remove-shard", r#"{"name": "none"}"#, r#"object="name=none" outcome="40"#),
+        ("POST /scale", r#"{"shards": 2}"#, r#"object="shards=2 joining=kv-1" outcome="ok""#),
+    ] {
+        request(cluster.local.http, &basic("admin:pw-admin"), line, body);
+        testkit::until(entry, || cluster.local.output().contains(entry));
     }
 }

@@ -356,6 +356,11 @@ impl Connection {
         matches!(&self.sink, Sink::Pipeline(pipeline) if pipeline.is_ordered_per_key)
     }
 
+    /// Whether they come from one whose user has been revoked or restricted since.
+    pub(super) fn is_revoked(&self) -> bool {
+        matches!(&self.sink, Sink::Pipeline(pipeline) if (pipeline.is_revoked)())
+    }
+
     pub(super) fn submitted_bytes(&self) -> usize {
         if let Sink::Pipeline(pipeline) = &self.sink { pipeline.reply_bytes() } else { 0 }
     }

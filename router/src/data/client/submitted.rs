@@ -7,6 +7,7 @@ use resp::commands::{Id, lookup};
 use resp::{Command, Decoded};
 use tokio::sync::oneshot;
 
+use super::{Client, ClientState};
 use crate::audit::Caller;
 use crate::data::output::Output;
 use crate::memory::{Account, Usage};
@@ -27,6 +28,8 @@ pub(crate) struct SubmittedPipeline {
     has_effects: bool,
     /// Who has sent the pipeline, unless the router has.
     pub(crate) caller: Option<Caller>,
+    /// Whether its sender has lost the right to send it, so that no further command may start.
+    pub(crate) is_revoked: Box<dyn Fn() -> bool + Send>,
     /// Whether its sender needs no order between commands on different keys.
     pub(crate) is_ordered_per_key: bool,
     submitter: Option<(oneshot::Sender<Result<Replies, RepliesTooLarge>>, Account)>,
@@ -47,6 +50,7 @@ impl SubmittedPipeline {
             max_reply_bytes,
             has_effects: false,
             caller: None,
+            is_revoked: Box::new(|| false),
             is_ordered_per_key: false,
             submitter,
         }
@@ -96,6 +100,17 @@ impl SubmittedPipeline {
         }
         output.clear();
     }
+}
+
+/// Like [`Client::apply_users`], for a client that has not logged in. A pipeline whose sender has
+/// been revoked is abandoned, as at its deadline.
+pub(super) fn apply_users(client: &Client, state: &mut ClientState) -> bool {
+    let is_revoked = state.connection.is_revoked();
+    if is_revoked {
+        state.close();
+        client.wake();
+    }
+    !is_revoked
 }
 
 fn may_change_anything(command: &Command) -> bool {

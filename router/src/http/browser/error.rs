@@ -3,18 +3,16 @@
 use axum::http::StatusCode;
 use bytes::Bytes;
 use resp::Value;
-use resp::commands::Denial;
 use resp::redis::ErrorKind;
 
 use crate::http::HttpError;
-use crate::http::routes::denied;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BrowseError {
     /// The query is invalid. The text names the remedy.
     Query(String),
     /// The user's rights forbid a command that the request needs.
-    Denied(Denial),
+    Denied(HttpError),
     NoSuchKey,
     /// The key, field or index of a download does not exist.
     NoSuchValue,
@@ -65,7 +63,7 @@ impl From<BrowseError> for HttpError {
             BrowseError::Query(detail) => {
                 Self::new(StatusCode::BAD_REQUEST, "invalid query", detail)
             }
-            BrowseError::Denied(denial) => denied(denial),
+            BrowseError::Denied(error) => error,
             BrowseError::NoSuchKey => {
                 let detail = "this database has no such key; it may have expired or been deleted";
                 Self::new(StatusCode::NOT_FOUND, "no such key", detail)

@@ -8,7 +8,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use resp::commands::{Denial, KeyPermission, Rights};
+use resp::commands::KeyPermission;
 use ring::{Point, RingRange, SLOTS};
 use serde_json::json;
 use tokio::time::timeout;
@@ -19,26 +19,31 @@ use super::reader::Reader;
 use super::sample::{self, Sample};
 use super::search::Search;
 use super::{MAX_SIZES_AT_ONCE, data, measure, respond};
+use crate::audit::Reason;
 use crate::console::statistics;
+use crate::http::access::refused;
+use crate::http::routes::Permit;
 use crate::http::{Api, HttpError};
 
+pub(super) const PARAMETERS: [&str; 3] = ["database", "prefix", "delimiter"];
 /// How long a shard may take to name its heavy slots.
 const PROFILE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn get(
     State(api): State<Api>,
-    Extension(rights): Extension<Rights>,
+    Extension(permit): Extension<Permit>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "prefix", "delimiter"])?;
+    let query = Query::parse(uri.query(), &PARAMETERS)?;
     let prefix = query.bytes("prefix").unwrap_or_default();
     let delimiter = query.get("delimiter", "one byte", |it| <[u8; 1]>::try_from(it).ok())?;
     let [delimiter] = delimiter.unwrap_or(*b":");
     // The estimate rests on a sample of all keys.
-    if !rights.rules().has_all_keys(KeyPermission::R) {
-        return Err(BrowseError::Denied(Denial::Key("*".to_owned())).into());
+    if !permit.confirm()?.rules().has_all_keys(KeyPermission::R) {
+        let cause = "sizes by prefix need the right to read all keys";
+        return Err(refused(cause, Reason::Key, Some("*".to_owned())));
     }
-    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let reader = Reader::open(&api, permit, query.database()?).await?;
     let search = Search::new(reader.hash, prefix, b"*");
     let mut sample = Sample::new(reader.hash, search.scope);
     while let Some(start) = sample.next_page() {

@@ -45,6 +45,10 @@ impl Query {
         value.map(|it| parse(it).ok_or_else(|| invalid(name, expected))).transpose()
     }
 
+    pub(super) fn key(&self) -> Result<&[u8], BrowseError> {
+        self.bytes("key").ok_or_else(|| invalid("key", "the name of a key"))
+    }
+
     /// The selected database, which is never a reserved one.
     pub(super) fn database(&self) -> Result<u8, BrowseError> {
         let database = self.get("database", &format!("a number below {DATABASES}"), |text| {
@@ -54,7 +58,7 @@ impl Query {
     }
 }
 
-pub(super) fn invalid(name: &str, expected: &str) -> BrowseError {
+fn invalid(name: &str, expected: &str) -> BrowseError {
     BrowseError::Query(format!("the parameter {name} must be {expected}"))
 }
 

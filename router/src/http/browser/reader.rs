@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use resp::commands::{Rights, lookup};
+use resp::commands::Rights;
 use resp::redis::{ErrorKind, RESTORING};
 use resp::{Command, Decoded, Value, encode};
 use ring::KeyHash;
@@ -18,7 +18,8 @@ use crate::Config;
 use crate::console::statistics;
 use crate::data::Request;
 use crate::data::client::{RepliesTooLarge, SubmittedPipeline};
-use crate::http::routes::check_database;
+use crate::http::access::{check, denied};
+use crate::http::routes::Permit;
 use crate::http::{Api, HttpError};
 use crate::memory::{Account, Usage};
 use crate::routing::table::Table;
@@ -78,7 +79,7 @@ impl Limits {
 /// Reads from one database, with the user's rights.
 pub(super) struct Reader {
     api: Api,
-    pub(super) rights: Rights,
+    pub(super) permit: Permit,
     pub(super) table: Arc<Table>,
     pub(super) hash: KeyHash,
     deadline: Instant,
@@ -87,10 +88,9 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) async fn open(api: &Api, rights: Rights, database: u8) -> Result<Self, HttpError> {
-        check_database(&rights, database)?;
+    pub(super) async fn open(api: &Api, permit: Permit, database: u8) -> Result<Self, HttpError> {
         let deadline = Instant::now() + api.0.browser.duration;
-        let permits = api.0.browser.admit(&rights, deadline).await?;
+        let permits = api.0.browser.admit(&permit.user.rights, deadline).await?;
         let table = Arc::clone(&api.0.tables.borrow());
         if table.document.is_none() {
             return Err(BrowseError::Busy.into());
@@ -103,7 +103,7 @@ impl Reader {
             return Err(BrowseError::of_reply(error.as_bytes()).into());
         }
         let hash = KeyHash { database, ..table.key_hash() };
-        Ok(Self { api: api.clone(), rights, table, hash, deadline, permits })
+        Ok(Self { api: api.clone(), permit, table, hash, deadline, permits })
     }
 
     /// Whether less than half of the time has passed, so that optional work may start.
@@ -123,10 +123,9 @@ impl Reader {
         &self,
         commands: Vec<Command>,
     ) -> Result<(Vec<Value>, Account), BrowseError> {
-        for command in &commands {
-            let spec = lookup(command.name()).ok_or(BrowseError::UnexpectedReply)?;
-            self.rights.check(spec, command, self.hash.database).map_err(BrowseError::Denied)?;
-        }
+        let rights = self.permit.confirm().map_err(BrowseError::Denied)?;
+        check(&rights, self.hash.database, &commands)
+            .map_err(|denial| BrowseError::Denied(denied(&rights, denial)))?;
         let inner = &self.api.0;
         let permits = Arc::clone(&self.permits);
         let mut account = inner.router.budget.account();

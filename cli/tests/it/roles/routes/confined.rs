@@ -37,11 +37,14 @@ fn no_route_reaches_another_database() {
     cluster.client_in("shop", 3).check(&[("RPUSH key own", ":1"), ("SET text own", "+OK")]);
     assert_eq!(send(&cluster, "read", "GET /kv/key"), (200, CANARY.to_owned()));
 
-    for (method, path, _) in router::guarded_route_list() {
+    for (method, path, _) in router::route_list().into_iter().filter(|route| route.2) {
         let route = line_of(&format!("{method} {path}"));
         let rule = BY_DATABASE.into_iter().find(|(listed, _, _)| *listed == route);
         let (_, query, revealed) = rule.unwrap_or(("", "key=key", CANARY));
-        let attempt = |user, start| send(&cluster, user, &format!("{route}?{start}{query}"));
+        let attempt = |user, start| match path.starts_with("/kv/") {
+            true => send(&cluster, user, &route),
+            false => send(&cluster, user, &format!("{route}?{start}{query}")),
+        };
         let expected = if FILTERED.contains(&route.as_str()) { 200 } else { 403 };
         for start in FOREIGN {
             let (status, body) = attempt("shop", start);

@@ -1,22 +1,27 @@
 //! Pure. Removes the names of keys from the status unless the user may see them.
 
 use rebalance::Status;
-use resp::commands::{KeyPermission, Rights, Role};
+use resp::Command;
+use resp::commands::{KeyPermission, Rights};
 use shard_api::KeyName;
 use shard_api::health::{Health, Problem};
+
+use super::access::{Need, check};
 
 const HIDDEN_ERROR: &str = "the details need the right to read all keys";
 const HIDDEN_REMEDY: &str = "Ask an admin, who can see the cause and the remedy.";
 
-/// Whether the user may be told of this key. A pattern cannot be matched against a truncated name.
+/// Whether the user could find this key over RESP, and may use it. A pattern cannot be matched
+/// against a truncated name.
 pub(super) fn is_visible(name: &KeyName, rights: &Rights) -> bool {
-    rights.sees_key(name.database, &name.to_bytes())
+    Need::names(name.database).is_met_by(rights)
+        && check(rights, name.database, &[Command::new(&[&b"TYPE"[..], &name.to_bytes()])]).is_ok()
         && (!name.truncated || rights.rules().has_all_keys(KeyPermission::Any))
 }
 
 /// Keeps only the user's own keys. Errors are hidden, because one about damage may name any key.
 pub(super) fn filter_status(status: &mut Status, rights: &Rights) {
-    if rights.reads_all_keys() {
+    if Need::AllKeys.is_met_by(rights) {
         return;
     }
     status.hot_keys.retain(|listed| is_visible(&listed.key.name, rights));
@@ -38,9 +43,9 @@ pub(super) fn filter_status(status: &mut Status, rights: &Rights) {
 /// A user who may not read all keys sees the problems as `GET /health` words them. Only an admin
 /// sees the names of other users.
 pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: &Rights) {
-    if !rights.reads_all_keys() {
+    if !Need::AllKeys.is_met_by(rights) {
         *problems = Health::of(problems).problems;
-    } else if rights.role() < Role::Admin {
+    } else if !Need::Everything.is_met_by(rights) {
         for problem in problems.iter_mut().filter(|it| it.kind.names_user()) {
             HIDDEN_REMEDY.clone_into(&mut problem.remedy);
         }
@@ -50,7 +55,7 @@ pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: &Rights) {
 #[cfg(test)]
 mod tests {
     use rebalance::{ListedKey, ShardStatus};
-    use resp::commands::Rules;
+    use resp::commands::{Role, Rules};
     use ring::DatabaseSet;
     use shard_api::health::Kind;
     use shard_api::{HotKey, LargeKey};
@@ -74,11 +79,14 @@ mod tests {
     }
 
     #[test]
-    fn a_confined_user_sees_only_the_names_of_their_own_keys() {
+    fn a_user_sees_only_the_names_of_their_own_keys() {
         for (rights, expected) in [
             (Rights::of(Role::Read), [2, 5]),
             (Rights::confined(Role::Read, DatabaseSet::from_iter([1])), [2, 0]),
             (Rights::with_rules(Rules::parse("~m* +@all").unwrap()), [2, 0]),
+            (Rights::with_rules(Rules::parse("~* +@all -select +select|1").unwrap()), [2, 0]),
+            (Rights::with_rules(Rules::parse("~* +@all -select").unwrap()), [0, 0]),
+            (Rights::with_rules(Rules::parse("~* +info +select +get").unwrap()), [0, 0]),
             (Rights::of(Role::Monitor), [0, 0]),
         ] {
             let shown = shown_to(&rights);
