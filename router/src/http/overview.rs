@@ -110,6 +110,7 @@ async fn overview(
     let inner = &*api.0;
     let rights = permit.confirm()?;
     let is_admin = Need::Everything.is_met_by(&rights);
+    let role = if rights.has_own_rules() && !is_admin { "custom" } else { rights.role().as_str() };
     let (check, backup, users) = tokio::join!(
         health::check(&api),
         status::last_backup(&api),
@@ -139,7 +140,7 @@ async fn overview(
         kubernetes,
         login: json!({
             "required": inner.router.accounts.are_required(),
-            "role": if rights.has_own_rules() && !is_admin { "custom" } else { rights.role().as_str() },
+            "role": role,
             "databases": rights.databases(),
             "user": permit.user.name,
             "sees_other_users": users::sees_others(&rights),
