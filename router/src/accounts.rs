@@ -1,20 +1,26 @@
 //! Shell. Authenticates clients against the single password, the users file and the stored users.
 
+mod directory;
+mod lease;
 mod stored;
 mod throttle;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use resp::commands::{Rights, Role};
 use resp::redis::{DEFAULT_USER, Origin, PasswordCheck, User};
-use shard_api::{Account, NoPassword, SecretFile, Users, UsersFile};
+use shard_api::{Account, NoPassword, SecretFile, UsersFile};
 use tokio::time::{Instant, sleep};
 
+use self::directory::BuiltinDefault;
+pub(crate) use self::directory::Directory;
 pub(crate) use self::stored::StoredUsers;
 use self::throttle::Throttle;
 use crate::Config;
+
+/// How often a login has the stored users read, while the router has no lease on them.
+const MAX_REFRESHES: usize = 4;
 
 /// The credentials that a router accepts.
 #[derive(Debug)]
@@ -24,13 +30,6 @@ pub(crate) struct Accounts {
     pub(crate) stored: StoredUsers,
     throttle: Mutex<Throttle>,
     trusts_certificates: bool,
-}
-
-/// The users at one time. A user of the file hides a stored one of the same name.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Directory {
-    pub(crate) file: Arc<Users>,
-    pub(crate) stored: Arc<Users>,
 }
 
 /// An attempt to log in with a password.
@@ -44,42 +43,12 @@ pub(crate) struct Attempt<'a> {
     pub(crate) ignores_name: bool,
 }
 
-impl Directory {
-    /// Whether this is known to have the same users as `other`, without comparing them.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.file, &other.file) && Arc::ptr_eq(&self.stored, &other.stored)
-    }
-
-    /// The list that decides about this name.
-    fn source_of(&self, name: &[u8]) -> (&Users, Origin) {
-        match str::from_utf8(name).ok().and_then(|name| self.file.get(name)) {
-            Some(_) => (&self.file, Origin::File),
-            None => (&self.stored, Origin::Stored),
-        }
-    }
-
-    pub(crate) fn get(&self, name: &str) -> Option<&Account> {
-        self.source_of(name.as_bytes()).0.get(name)
-    }
-
-    /// The user with this name, unless they are off.
-    fn user(&self, name: &str) -> Option<User> {
-        let (users, origin) = self.source_of(name.as_bytes());
-        users.user(name, origin)
-    }
-
-    /// All users, in the order of their names.
-    pub(crate) fn all(&self) -> BTreeMap<&str, &Account> {
-        self.stored.iter().chain(self.file.iter()).collect()
-    }
-}
-
 impl Accounts {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             password: config.access.password.clone(),
             file: config.users.clone(),
-            stored: StoredUsers::default(),
+            stored: StoredUsers::new(config.users.as_ref().map(UsersFile::users).as_deref()),
             throttle: Mutex::default(),
             trusts_certificates: config.options.certificate_logins,
         }
@@ -90,11 +59,6 @@ impl Accounts {
         self.password.is_some() || self.file.is_some()
     }
 
-    /// Whether `default` is an admin although no line defines it.
-    pub(crate) const fn has_builtin_default(&self) -> bool {
-        self.password.is_some() || self.file.is_none()
-    }
-
     /// Whether a user may lack a password.
     pub(crate) fn no_password(&self) -> NoPassword {
         let file = self.file.as_ref().filter(|_| self.password.is_none());
@@ -103,8 +67,19 @@ impl Accounts {
 
     /// The current users.
     pub(crate) fn directory(&self) -> Directory {
+        let builtin_default = match (&self.password, &self.file) {
+            (Some(_), _) => Some(BuiltinDefault::SinglePassword),
+            (None, None) => Some(BuiltinDefault::Open),
+            (None, Some(_)) => None,
+        };
         let file = self.file.as_ref().map_or_else(|| self.stored.none(), UsersFile::users);
-        Directory { file, stored: Arc::clone(&self.stored.record().users) }
+        Directory { file, builtin_default, ..self.stored.directory() }
+    }
+
+    /// The account of `default` with the single password, which is read anew for each use.
+    pub(crate) fn default_with_password(&self, directory: &Directory) -> Option<Account> {
+        let password = self.password.as_ref()?.read().ok()?;
+        Some(directory.get(DEFAULT_USER)?.clone().with_password(&password))
     }
 
     /// Whether there can be other users than `default`.
@@ -135,10 +110,7 @@ impl Accounts {
     /// Returns the names under which nobody can log in.
     pub(crate) fn unknown<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<String> {
         let directory = self.directory();
-        let exists = |name: &str| {
-            directory.get(name).is_some() || (self.has_builtin_default() && name == DEFAULT_USER)
-        };
-        names.filter(|name| !exists(name)).map(str::to_owned).collect()
+        names.filter(|name| directory.get(name).is_none()).map(str::to_owned).collect()
     }
 
     /// Returns `name` if it is a user's. Any other name must not be logged, because it may be a
@@ -165,18 +137,30 @@ impl Accounts {
         let delay = self.throttle.lock().start(attempt.host, user, Instant::now());
         sleep(delay).await;
         let mut outcome = self.compare(attempt);
-        if matches!(outcome, PasswordCheck::Incorrect | PasswordCheck::Refused(_)) {
-            self.stored.refresh().await;
+        if !matches!(outcome, PasswordCheck::Correct(_)) {
+            self.refresh(outcome == PasswordCheck::Unavailable || user.is_none()).await;
             outcome = self.compare(attempt);
         }
         match outcome {
             PasswordCheck::Correct(_) => self.throttle.lock().succeed(attempt.host, user),
-            PasswordCheck::Incorrect if user.is_none() && self.stored.are_unknown() => {
+            PasswordCheck::Incorrect
+                if user.is_none() && (self.stored.are_unknown() || self.stored.lack_lease()) =>
+            {
                 return PasswordCheck::Unavailable;
             }
             _ => {}
         }
         outcome
+    }
+
+    /// Has the stored users read. For what `may_be_stored`, also waits a while for a lease on them.
+    async fn refresh(&self, may_be_stored: bool) {
+        for _ in 0..MAX_REFRESHES {
+            self.stored.refresh().await;
+            if !may_be_stored || !self.stored.lack_lease() {
+                return;
+            }
+        }
     }
 
     fn compare(&self, attempt: Attempt<'_>) -> PasswordCheck {
@@ -188,23 +172,24 @@ impl Accounts {
         }
     }
 
-    /// The single password takes precedence over a line for the default user, so that it always has
-    /// the role admin.
+    /// The single password is one more password of `default`, and gives that user's rights.
     fn compare_as(&self, name: &[u8], password: &[u8]) -> PasswordCheck {
         let single = self.password.as_ref().map(|single| single.check(name, password));
         let directory = self.directory();
-        let (users, origin) = directory.source_of(name);
-        match single.unwrap_or(PasswordCheck::Incorrect) {
-            correct @ PasswordCheck::Correct(_) => correct,
-            refusal => match users.authenticate(name, password, origin) {
-                Some(user) => self.admit(user),
-                None => refusal,
-            },
-        }
+        let (user, refusal) = match single.unwrap_or(PasswordCheck::Incorrect) {
+            PasswordCheck::Correct(_) => (directory.user(DEFAULT_USER), PasswordCheck::Incorrect),
+            refusal => (directory.authenticate(name, password), refusal),
+        };
+        user.map_or(refusal, |user| self.admit(user, &directory))
     }
 
     /// Decides about a user who has proved who they are.
-    fn admit(&self, user: User) -> PasswordCheck {
+    fn admit(&self, user: User, directory: &Directory) -> PasswordCheck {
+        match user.origin {
+            Origin::Password => return PasswordCheck::Correct(user),
+            Origin::Stored(_) if directory.lease.is_none() => return PasswordCheck::Unavailable,
+            Origin::Stored(_) | Origin::File => {}
+        }
         let is_open = self.needs_no_password(&user.name);
         match self.stored.require_version().err().filter(|_| user.rights.has_own_rules()) {
             // Shards of the previous release would ignore the rules in scripts.
@@ -221,18 +206,21 @@ impl Accounts {
     pub(crate) async fn implicit_user(&self, certificate_name: Option<&str>) -> Option<User> {
         let certified =
             certificate_name.filter(|_| self.trusts_certificates && self.are_required());
-        let named = || certified.and_then(|name| self.admitted(name));
+        let named = || {
+            // A certificate does not stand in for the single password.
+            self.admitted(certified?).filter(|user| user.origin != Origin::Password)
+        };
         if certified.is_some() && named().is_none()
             || self.has_anonymous_user() && self.anonymous_user().is_none()
         {
-            self.stored.refresh().await;
+            self.refresh(certified.is_some()).await;
         }
         named().or_else(|| self.anonymous_user())
     }
 
     /// Whether anyone can act as this user.
     pub(crate) fn needs_no_password(&self, name: &str) -> bool {
-        !self.are_required() || self.directory().get(name).is_some_and(Account::needs_no_password)
+        self.directory().get(name).is_some_and(Account::needs_no_password)
     }
 
     fn has_anonymous_user(&self) -> bool {
@@ -245,7 +233,8 @@ impl Accounts {
     }
 
     fn admitted(&self, name: &str) -> Option<User> {
-        match self.admit(self.directory().user(name)?) {
+        let directory = self.directory();
+        match self.admit(directory.user(name)?, &directory) {
             PasswordCheck::Correct(user) => Some(user),
             _ => None,
         }
@@ -253,17 +242,13 @@ impl Accounts {
 
     /// The current rights of an authenticated user, or `None` if they can no longer log in.
     pub(crate) fn rights_of(&self, user: &User) -> Option<Rights> {
-        // Rotating the single password ends with the removal of a temporary line for this user.
-        let outlives_line = || {
-            self.password.is_some()
-                && user.name == DEFAULT_USER
-                && user.rights.role() == Role::Admin
-                && self.directory().get(DEFAULT_USER).is_none()
-        };
-        if user.origin == Origin::Password || outlives_line() {
-            return Some(user.rights.clone());
-        }
-        self.admitted(&user.name).filter(|now| now.origin == user.origin).map(|now| now.rights)
+        let now = self.admitted(&user.name)?;
+        // Rotating the single password ends with the removal of a temporary line for an admin.
+        let outlives_line = now.origin == Origin::Password
+            && user.rights.role() == Role::Admin
+            && self.directory().file.get(DEFAULT_USER).is_none();
+        let is_same = user.origin == now.origin || user.origin == Origin::Password || outlives_line;
+        is_same.then_some(now.rights)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -53,6 +54,9 @@ mod transactions;
 mod upstream;
 mod user_store;
 mod worker;
+
+/// How often a stopping router looks whether its last client has gone.
+const CLIENTS_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Work from the HTTP server.
 pub(crate) enum Request {
@@ -128,6 +132,9 @@ impl DataThread {
             admission.finish().await;
             worker.wait_for_clients().await;
             worker.transactions.drain().await;
+            if background_task.is_some() {
+                leave_relay(&worker.thread).await;
+            }
         };
         if tokio::time::timeout_at(deadline, served).await.is_err() {
             tracing::warn!("the drain timed out with commands still pending");
@@ -142,6 +149,14 @@ impl DataThread {
         worker.close_upstreams();
         Ok(())
     }
+}
+
+/// Waits for the clients of the other threads, which requests reach only through this one.
+async fn leave_relay(thread: &Thread) {
+    while thread.router.metrics.clients.load(Relaxed) > 0 {
+        sleep(CLIENTS_CHECK_INTERVAL).await;
+    }
+    thread.router.peers.leave().await;
 }
 
 async fn follow_tables(mut tables: watch::Receiver<Arc<Table>>, worker: Rc<Worker>) {

@@ -18,7 +18,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use self::message::{ClientMessage, Request, Response};
+use self::roster::Attendance;
+pub(crate) use self::roster::LEASE;
 
+mod absence;
 pub(crate) mod filter;
 pub(crate) mod link;
 pub(crate) mod mail;
@@ -137,6 +140,9 @@ pub(crate) struct Peers {
     moves: Mutex<Moves>,
     relay: Mailbox,
     other_routers: watch::Sender<OtherRouters>,
+    attendance: watch::Sender<Attendance>,
+    /// When the router sent the latest message that the relay has answered on this connection.
+    confirmed_at: Mutex<Option<Instant>>,
 }
 
 impl Peers {
@@ -149,6 +155,8 @@ impl Peers {
             moves: Mutex::default(),
             relay: Mailbox::new(capacity),
             other_routers: watch::Sender::new(OtherRouters::Unknown),
+            attendance: watch::Sender::default(),
+            confirmed_at: Mutex::default(),
         }
     }
 
@@ -226,7 +234,14 @@ impl Peers {
         request: Request,
         deadline: Instant,
     ) -> impl Future<Output = Response> + use<> {
-        let request = Arc::new(request);
+        self.send(Arc::new(request), deadline)
+    }
+
+    fn send(
+        self: &Arc<Self>,
+        request: Arc<Request>,
+        deadline: Instant,
+    ) -> impl Future<Output = Response> + use<> {
         let mut pending = self.post_locally(&request, deadline);
         let mut is_partial = false;
         if let Some(client @ MIN_CONNECTION_ID..) = request.client().filter(|_| pending.is_empty())

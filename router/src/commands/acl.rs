@@ -30,12 +30,6 @@ pub(crate) fn is_change(command: &Command) -> bool {
     command.len() > 2 && (command.arg_is(1, "SETUSER") || command.arg_is(1, "DELUSER"))
 }
 
-/// The user `default` of the single password or, if `is_open`, of a cluster without logins.
-pub(crate) fn builtin_default(is_open: bool) -> Account {
-    let rules = ["on", "~*", "&*", "+@all"].into_iter().chain(is_open.then_some("nopass"));
-    Account::default().with_rules(rules.map(str::as_bytes), NoPassword::Allowed).unwrap_or_default()
-}
-
 /// Answers ACL LIST, USERS, GETUSER or DRYRUN.
 pub(crate) fn query(command: &Command, users: &BTreeMap<&str, &Account>) -> CommandResult {
     let name = command.arg(2).unwrap_or_default();
@@ -95,7 +89,7 @@ pub(crate) fn change<'a>(
     for name in command.args().skip(2).take(if is_set { 1 } else { usize::MAX }) {
         let name = str::from_utf8(name).map_err(|_| "ERR Usernames must be text in UTF-8")?;
         let stored = directory.stored.get(name);
-        // A stored user whom the file has come to hide can still be deleted.
+        // A stored user whom a line replaces can be deleted before that has happened.
         if name == DEFAULT_USER
             || directory.file.get(name).is_some() && (is_set || stored.is_none())
         {
@@ -106,7 +100,9 @@ pub(crate) fn change<'a>(
             )
             .into());
         }
-        if is_set {
+        if is_set && stored.is_some() && directory.replaced.contains(name) {
+            return Err(format!("TRYAGAIN the former user '{name}' is being deleted").into());
+        } else if is_set {
             let account = stored.cloned().unwrap_or_default();
             let account = account.with_rules(command.args().skip(3), no_password);
             let account =

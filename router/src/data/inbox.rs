@@ -86,6 +86,10 @@ fn execute(request: &Request, worker: &Worker) -> Response {
             user_store::adopt(record, worker);
             Response::default()
         }
+        Request::LacksUser(name) => {
+            Response::count(thread.router.accounts.directory().file.get(name).is_none().into())
+        }
+        Request::Leave => Response::default(),
         Request::Users => {
             let mut users = thread.user_meter.rates(Instant::now(), &thread.counters.users);
             for client in worker.connections() {

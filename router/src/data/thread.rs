@@ -178,6 +178,18 @@ impl Thread {
         self.router.peers.request(request, Instant::now() + self.config.peer_timeout())
     }
 
+    /// Like [`Self::request`], for one that takes access away. Unless the response `is_final`, it
+    /// also waits for the routers that are cut off.
+    pub(crate) async fn revoke(
+        &self,
+        request: Request,
+        is_final: impl Fn(&Response) -> bool,
+    ) -> Response {
+        let RouterState { peers, accounts, .. } = &*self.router;
+        let misses_routers = |joined_at| accounts.stored.may_be_leased_before(joined_at);
+        peers.revoke(request, self.config.peer_timeout(), misses_routers, is_final).await
+    }
+
     /// Sends a message to the worker of a client on any router. It is queued before this returns,
     /// behind this thread's earlier messages to that client, even if the receipt is not awaited.
     pub(crate) fn deliver(

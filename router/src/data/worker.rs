@@ -1,6 +1,6 @@
 //! Shell. A data thread's worker, which installs routing tables and resolves keys to connections.
 
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +31,10 @@ use crate::metrics::info::Totals;
 use crate::routing::table::{Owner, ShardIndex, Table};
 use crate::routing::value_limit::ValueLimit;
 use crate::routing::wait_reason::WaitReason;
+
+/// A worker serves no client with users that it applied longer ago. It is less than the margin for
+/// which other routers wait beyond a lease.
+const MAX_USERS_AGE_MICROS: u64 = 500_000;
 
 pub(crate) struct ResolvedOwner {
     /// The shard's index in the table.
@@ -67,6 +71,9 @@ pub(crate) struct Worker {
     sampler: RefCell<Sampler>,
     /// The users that were last applied to the clients.
     users: RefCell<Directory>,
+    /// When they must be applied again before a client is served, in the stall clock's elapsed
+    /// microseconds.
+    users_due_micros: Cell<u64>,
 }
 
 impl Worker {
@@ -83,6 +90,7 @@ impl Worker {
             monitors: Monitors::new(Rc::clone(&thread)),
             transactions: Transactions::new(Rc::clone(&thread), deliver),
             users: RefCell::new(thread.router.accounts.directory()),
+            users_due_micros: Cell::new(0),
             thread,
             spawn_rename,
             spawn_catalog_task,
@@ -255,16 +263,35 @@ impl Worker {
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
+    /// Applies the users if ticks have been missed, as after the process was suspended.
+    #[inline]
+    pub(crate) fn apply_overdue_users(&self) {
+        if self.thread.stall_clock.elapsed_micros() >= self.users_due_micros.get() {
+            self.apply_users();
+        }
+    }
+
     /// Applies the users to the clients, if they have changed.
     pub(crate) fn apply_users(&self) {
         let router = &self.thread.router;
+        self.users_due_micros.set(self.thread.stall_clock.elapsed_micros() + MAX_USERS_AGE_MICROS);
         let users = router.accounts.directory();
         let previous = self.users.replace(users.clone());
         if previous.is_same(&users) {
             return;
         }
         if self.thread.number == 0 && !Arc::ptr_eq(&previous.file, &users.file) {
+            router.accounts.stored.replace(&previous.file, &users.file);
             router.metrics.audit.record_reload(&previous.file, &users.file);
+        }
+        if self.thread.number == 0
+            && previous.lease.is_some()
+            && router.accounts.stored.lack_lease()
+        {
+            tracing::warn!(
+                "the stored users cannot log in until this router again reaches both their shard \
+                 and the one that relays messages between routers"
+            );
         }
         let mut removed = Vec::from_iter(self.clients.borrow().values().cloned());
         removed.retain(|client| !client.apply_users());

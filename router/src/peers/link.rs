@@ -1,9 +1,10 @@
 //! Shell. A router's connection to the *relay*: the shard that owns the ring's first point, and
 //! passes messages between routers. The connection is a feed without subscriptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::io;
+use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,7 @@ pub(crate) async fn run(
         let is_supported = location != Location::Unsupported;
         let routers = if is_supported { OtherRouters::Unknown } else { OtherRouters::Unsupported };
         peers.other_routers.send_replace(routers);
+        *peers.confirmed_at.lock() = None;
         let stay_connected = async {
             let Location::At { shard, cluster } = &location else { return pending::<()>().await };
             let mut dialer = Dialer::new(&config, &terms, Limits::default(), BACKOFF);
@@ -82,7 +84,8 @@ pub(crate) async fn run(
                     peers: &peers,
                     config: &config,
                     roster: &mut roster,
-                    has_joined: false,
+                    joined_at: None,
+                    unanswered: VecDeque::from([Instant::now()]),
                     feed: RelayFeed::open(connection, &config, config.shard_timeout),
                     last_number: 0,
                     sent: BTreeMap::new(),
@@ -90,10 +93,11 @@ pub(crate) async fn run(
                 };
                 let Err(error) = link.run(&mut outbox).await;
                 tracing::debug!(%shard, %error, "the connection to the relay has closed");
-                if link.has_joined {
+                if link.joined_at.is_some() {
                     dialer.reset();
                 }
                 peers.other_routers.send_replace(OtherRouters::Unknown);
+                *peers.confirmed_at.lock() = None;
             }
         };
         tokio::select! {
@@ -113,7 +117,9 @@ struct PeerLink<'a> {
     peers: &'a Peers,
     config: &'a Config,
     roster: &'a mut Roster,
-    has_joined: bool,
+    joined_at: Option<Instant>,
+    /// When the request to join and each heartbeat were sent, until the relay has answered them.
+    unanswered: VecDeque<Instant>,
     feed: RelayFeed<'a>,
     last_number: u64,
     /// The requests that await a response, by the ID of their router and their number.
@@ -134,7 +140,7 @@ impl PeerLink<'_> {
                 Some((router, number, response)) = self.received.next() => {
                     self.send(router, &Message::Response(number, response));
                 }
-                Some(envelope) = outbox.recv(), if self.has_joined => {
+                Some(envelope) = outbox.recv(), if self.joined_at.is_some() => {
                     self.forward(envelope);
                     while self.feed.has_room() && let Ok(envelope) = outbox.try_recv() {
                         self.forward(envelope);
@@ -143,11 +149,9 @@ impl PeerLink<'_> {
                 event = self.feed.receive() => match event? {
                     None => self.on_heartbeat(),
                     Some(Event::Routers(routers)) => {
-                        self.has_joined = true;
-                        self.roster.update(&routers, Instant::now());
-                        self.sent.retain(|(router, _), _| routers.contains(router));
-                        self.publish_routers();
+                        self.on_routers(&routers);
                     }
+                    Some(Event::Synced { .. }) => self.on_answer(),
                     Some(Event::Relayed { from, payload }) => self.on_message(from, &payload),
                     Some(_) => {}
                 },
@@ -177,10 +181,29 @@ impl PeerLink<'_> {
         }
     }
 
+    fn on_routers(&mut self, routers: &[u64]) {
+        let now = Instant::now();
+        if self.joined_at.is_none() {
+            self.joined_at = Some(now);
+            self.on_answer();
+        }
+        self.roster.update(routers, now);
+        self.sent.retain(|(router, _), _| routers.contains(router));
+        let attendance = self.roster.attendance(self.joined_at);
+        self.peers.attendance.send_if_modified(|it| replace(it, attendance) != attendance);
+        self.publish_routers();
+    }
+
+    /// An answer may have waited in a buffer, so only the time of its request proves anything.
+    fn on_answer(&mut self) {
+        *self.peers.confirmed_at.lock() = self.unanswered.pop_front();
+    }
+
     fn on_heartbeat(&mut self) {
         let now = Instant::now();
+        self.unanswered.push_back(now);
         self.sent.retain(|_, envelope| now < envelope.deadline);
-        if self.has_joined {
+        if self.joined_at.is_some() {
             self.roster.expire(now);
             self.publish_routers();
         }
@@ -189,6 +212,10 @@ impl PeerLink<'_> {
     fn on_message(&mut self, from: u64, payload: &[u8]) {
         match serde_json::from_slice::<Message<Request>>(payload) {
             Ok(Message::Request(number, request)) => {
+                if matches!(request, Request::Leave) {
+                    self.roster.dismiss(from);
+                    self.publish_routers();
+                }
                 let deadline = Instant::now() + self.config.peer_timeout();
                 let pending = self.peers.post_locally(&Arc::new(request), deadline);
                 let responding = async move { (from, number, merge(pending, deadline).await) };

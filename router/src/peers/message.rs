@@ -40,6 +40,10 @@ pub(crate) enum Request {
     Users,
     /// Applies this record of the stored users. Needs cluster version 0.6.
     StoredUsers(String),
+    /// Counts the workers whose users file has no line for this name.
+    LacksUser(String),
+    /// Says that the sending router is stopping, and has no clients left.
+    Leave,
 }
 
 /// A message for the worker of one client.

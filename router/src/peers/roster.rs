@@ -10,6 +10,22 @@ use tokio::time::Instant;
 
 /// How long a missing router is expected back.
 const REJOIN_GRACE: Duration = Duration::from_secs(1);
+/// How long a router serves stored users after it was last sure to have missed no change.
+pub(crate) const LEASE: Duration = Duration::from_secs(10);
+/// After this long, a router that has left the relay has disconnected its stored users. The margin
+/// covers the rates of clocks, and the time that its workers take to notice.
+pub(super) const MAX_ABSENCE: Duration = LEASE.saturating_add(Duration::from_secs(1));
+
+/// What decides whether a request has reached every router that may serve stored users.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Attendance {
+    /// When this router joined the relay for the last time.
+    pub(super) joined_at: Option<Instant>,
+    /// When the latest router left without notice, unless it has returned.
+    pub(super) last_departure: Option<Instant>,
+    /// Grows whenever a router returns that had left without notice.
+    n_returns: u64,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
@@ -17,32 +33,55 @@ pub(super) enum Presence {
     Missing { until: Instant },
 }
 
-/// The presence of each router, by ID.
+/// The routers, by ID.
 #[derive(Debug, Default)]
-pub(super) struct Roster(BTreeMap<u64, Presence>);
+pub(super) struct Roster {
+    presences: BTreeMap<u64, Presence>,
+    /// When each router left without notice, if that was recently.
+    departures: BTreeMap<u64, Instant>,
+    n_returns: u64,
+}
 
 impl Roster {
     /// Applies the relay's latest list of routers.
     pub(super) fn update(&mut self, joined: &[u64], now: Instant) {
-        for presence in self.0.values_mut().filter(|it| **it == Presence::Joined) {
-            *presence = Presence::Missing { until: now + REJOIN_GRACE };
+        self.departures.retain(|router, since| {
+            self.n_returns += u64::from(joined.contains(router));
+            !joined.contains(router) && now < *since + MAX_ABSENCE
+        });
+        for (router, presence) in &mut self.presences {
+            if *presence == Presence::Joined && !joined.contains(router) {
+                *presence = Presence::Missing { until: now + REJOIN_GRACE };
+                self.departures.insert(*router, now);
+            }
         }
-        self.0.extend(joined.iter().map(|router| (*router, Presence::Joined)));
+        self.presences.extend(joined.iter().map(|router| (*router, Presence::Joined)));
+    }
+
+    /// Forgets a router that is about to leave.
+    pub(super) fn dismiss(&mut self, router: u64) {
+        self.presences.remove(&router);
+    }
+
+    /// The attendance, for a router that joined at this time.
+    pub(super) fn attendance(&self, joined_at: Option<Instant>) -> Attendance {
+        let last_departure = self.departures.values().max().copied();
+        Attendance { joined_at, last_departure, n_returns: self.n_returns }
     }
 
     /// Forgets the routers that have been missing for too long.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.0.retain(|_, it| !matches!(it, Presence::Missing { until } if *until <= now));
+        self.presences.retain(|_, it| !matches!(it, Presence::Missing { until } if *until <= now));
     }
 
     /// The only router that may have a client with this ID.
     pub(super) fn router_of(&self, client: u64) -> Option<(u64, Presence)> {
-        self.0.range(..=client).next_back().map(|(router, presence)| (*router, *presence))
+        self.presences.range(..=client).next_back().map(|(router, presence)| (*router, *presence))
     }
 
     /// All routers but `own`, or `None` while one is missing.
     pub(super) fn others(&self, own: u64) -> Option<Vec<u64>> {
-        let others = self.0.iter().filter(|(router, _)| **router != own);
+        let others = self.presences.iter().filter(|(router, _)| **router != own);
         others.map(|(router, it)| (*it == Presence::Joined).then_some(*router)).collect()
     }
 }

@@ -11,11 +11,12 @@ use router::{Config, Router};
 use rustls::{ClientConnection, StreamOwned};
 use shard_api::{NoPassword, UsersFile};
 use tempfile::NamedTempFile;
-use testkit::{Client, until};
+use testkit::{Client, free_address, until};
 use tls::{Authority, Files, Mode, Scope, Settings, Validity};
+use tokio::sync::watch;
 
 use crate::http::request;
-use crate::world::World;
+use crate::world::{World, start_coordinator};
 
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -66,6 +67,77 @@ fn a_change_holds_on_every_router_once_it_is_acknowledged() {
     user.expect_closed();
     assert_eq!(Client::connect(routers[1].resp_address.port()).call("AUTH app secret"), WRONGPASS);
     late.expect_closed();
+}
+
+#[test]
+fn a_router_that_is_cut_off_serves_no_user_whose_access_has_been_taken_away() {
+    let revocations = ["ACL DELUSER app", "ACL SETUSER app -get", "CLIENT KILL USER app"];
+    thread::scope(|scope| {
+        for revocation in revocations {
+            scope.spawn(move || revoke_while_cut_off(revocation));
+        }
+    });
+}
+
+fn revoke_while_cut_off(revocation: &str) {
+    let (world, config, _file) = start(ClusterVersion::V0_6);
+    let whole = world.memberships.borrow().clone();
+    let memberships = watch::Sender::new(whole.clone());
+    let near = start_router(&config);
+    let far = start_router(&Config { source: start_coordinator(&memberships, &config), ..config });
+    let [mut admin, mut far_admin] = [&near, &far].map(|router| log_in(router, "ops pw"));
+    until("the routers are linked", || admin.call("CLIENT LIST").lines().count() == 2);
+    change(&mut admin, "ACL SETUSER app on >secret ~* +get +ping");
+    change(&mut admin, "ACL SETUSER other on >secret +ping");
+    let mut user = log_in(&far, "app secret");
+
+    memberships.send_modify(|known| {
+        known.generation += 1;
+        known
+            .shards
+            .values_mut()
+            .for_each(|it| it.resp = free_address().expect("an address").to_string());
+    });
+    until("the router has left", || admin.call("CLIENT LIST").lines().count() == 1);
+    change(&mut admin, revocation);
+    user.send_all(["PING"]);
+    assert!(!matches!(user.try_frame(), Ok(Some(_))), "{revocation}");
+    let refusal = Client::connect(far.resp_address.port()).call("AUTH app secret");
+    assert!(refusal.contains("cannot be checked now"), "{refusal}");
+    assert_eq!(far_admin.call("PING"), "PONG", "the users of the file stay");
+
+    memberships.send_modify(|known| {
+        (known.generation, known.shards) = (known.generation + 1, whole.shards);
+    });
+    assert_eq!(log_in(&far, "other secret").call("PING"), "PONG");
+}
+
+#[test]
+fn a_line_in_the_file_replaces_a_stored_user_for_good() {
+    let (_world, config, file) = start(ClusterVersion::V0_6);
+    let late_file = NamedTempFile::new().expect("a file");
+    std::fs::copy(&file, &late_file).expect("copied");
+    let users = UsersFile::open(late_file.path().into(), NoPassword::Refused).ok();
+    let (early, late) = (start_router(&config), start_router(&Config { users, ..config }));
+    let [mut admin, _other] = [&early, &late].map(|router| log_in(router, "ops pw"));
+    until("the routers are linked", || admin.call("CLIENT LIST").lines().count() == 2);
+    change(&mut admin, "ACL SETUSER app on >old ~* +@all");
+    let try_old =
+        |router: &Router| Client::connect(router.resp_address.port()).call("AUTH app old");
+
+    std::fs::write(&file, "ops admin pw\napp read new\n").expect("written");
+    let mut moved = log_in(&early, "app new");
+    assert_eq!(try_old(&early), WRONGPASS);
+    let mut stored = log_in(&late, "app old");
+
+    std::fs::write(&file, "ops admin pw\n").expect("written");
+    moved.expect_closed();
+    assert_eq!(try_old(&early), WRONGPASS);
+    stored.expect_closed();
+    assert_eq!(admin.call("ACL USERS"), "[ops]");
+    change(&mut admin, "ACL SETUSER app on >again +ping");
+    assert_eq!(log_in(&early, "app again").call("PING"), "PONG");
+    assert_eq!(try_old(&late), WRONGPASS);
 }
 
 #[test]

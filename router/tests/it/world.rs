@@ -194,13 +194,7 @@ impl World {
         );
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
-        let routes = axum::Router::new()
-            .route("/membership", get(poll))
-            .route("/status", get(status))
-            .route("/add-server", post(|body: String| async move { (StatusCode::ACCEPTED, body) }))
-            .with_state(memberships.clone());
-        let coordinator = serve_at(&background, any_port(), routes, config.access.tls.clone());
-        config.source = Source::Coordinator(format!("http://{coordinator}"));
+        config.source = start_coordinator(&memberships, &config);
         let router = Router::start(config.clone()).expect("the router starts");
         Self { shards, router, memberships, config, _storage: storage }
     }
@@ -266,6 +260,20 @@ impl World {
     pub(crate) fn hand_off(&self, from: usize, to: usize, range: RingRange, epoch: u64) {
         self.shards[from].hand_off(&self.shards[to], range, epoch);
     }
+}
+
+/// Serves these memberships to routers that have the TLS settings of `config`.
+pub(crate) fn start_coordinator(
+    memberships: &watch::Sender<RingMembership>,
+    config: &Config,
+) -> Source {
+    let routes = axum::Router::new()
+        .route("/membership", get(poll))
+        .route("/status", get(status))
+        .route("/add-server", post(|body: String| async move { (StatusCode::ACCEPTED, body) }))
+        .with_state(memberships.clone());
+    let coordinator = serve_at(&background(), any_port(), routes, config.access.tls.clone());
+    Source::Coordinator(format!("http://{coordinator}"))
 }
 
 pub(crate) fn membership(shards: &[Proxy]) -> RingMembership {

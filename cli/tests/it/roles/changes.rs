@@ -35,6 +35,45 @@ fn a_connection_runs_as_the_user_who_last_logged_in() {
 }
 
 #[test]
+fn default_has_the_rights_that_the_acl_commands_show_with_each_of_its_passwords() {
+    let cluster = Cluster::start("--password-file password");
+    let (mut admin, mut open) = (cluster.client(Role::Admin), cluster.log_in("pw-single").unwrap());
+    // The SHA-256 of the single password.
+    let hash = "#3eef91fe79b0537d4aeb0a1488b989ce764d9a7d9165a5ea7f58777dc29c0537";
+    for (line, rights, may_flush) in [
+        ("user default on >pw-own ~app:* +get", "~app:*", false),
+        ("user default off", "~* &* +@all", true),
+        ("default read pw-own", "-@write", false),
+        ("# No line.", "~* &* +@all", true),
+    ] {
+        cluster.write("users", &format!("admin admin pw-admin\n{line}\n"));
+        let mut listed =
+            || admin.call("ACL LIST").split_once("user default ").unwrap().1.to_owned();
+        until(line, || listed().contains(rights));
+        assert!(listed().starts_with("on ") && listed().contains(hash), "{}", listed());
+        assert_eq!(admin.call("ACL DRYRUN default FLUSHALL") == "OK", may_flush, "{line}");
+        let passwords =
+            ["pw-single"].into_iter().chain(line.contains("pw-own").then_some("pw-own"));
+        for password in passwords {
+            assert_eq!(cluster.log_in(password).unwrap().call("FLUSHALL") == "OK", may_flush);
+            let login = format!("Bearer {password}");
+            let status = request(cluster.local.http, &login, "POST /pipeline", "PING\r\n").0;
+            assert_eq!(status, if may_flush { 200 } else { 403 }, "{line}");
+        }
+        until("an open connection follows", || (open.call("FLUSHALL") == "OK") == may_flush);
+    }
+}
+
+#[test]
+fn a_connection_of_a_restricted_default_does_not_become_an_admin() {
+    let users = "user default on ~app:* +get\n";
+    let cluster = Cluster::with_users(users, 1, "--password-file password");
+    let mut application = cluster.log_in("pw-single").unwrap();
+    cluster.write("users", "user default off\n");
+    application.expect_closed();
+}
+
+#[test]
 fn passwords_are_changed_without_errors() {
     let cluster = Cluster::start("--password-file password");
     let mut removed = cluster.client(Role::Read);

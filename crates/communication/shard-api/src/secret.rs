@@ -37,13 +37,21 @@ impl SecretFile {
         Self(path)
     }
 
+    /// Reads the file's current secret.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or does not contain a valid secret.
+    pub fn read(&self) -> Result<Secret, SecretError> {
+        Secret::read(&self.0)
+    }
+
     /// Checks a client's password against the file's current contents. It is the password of the
     /// default user only.
     pub fn check(&self, name: &[u8], given: &[u8]) -> PasswordCheck {
         if name != DEFAULT_USER.as_bytes() {
             return PasswordCheck::Incorrect;
         }
-        match Secret::read(&self.0) {
+        match self.read() {
             Ok(secret) if secret.matches(given) => PasswordCheck::Correct(User::default()),
             Ok(_) => PasswordCheck::Incorrect,
             Err(error) => {

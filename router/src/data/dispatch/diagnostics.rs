@@ -18,7 +18,7 @@ use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
 use crate::data::worker::Worker;
 use crate::peers::filter::ClientFilter;
-use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request};
+use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request, Response};
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 
@@ -52,9 +52,10 @@ pub(super) fn kill_clients(command: &Command, session: &Session, worker: &Worker
     let (caller, table) = (session.id(), worker.shared_table());
     Ok(Box::pin(async move {
         cancel_before_kill(&filter, caller, &table, &thread);
-        let response = thread.request(Request::Kill { filter, caller }).await;
+        let is_final = |response: &Response| is_unique && response.count > 0;
+        let response = thread.revoke(Request::Kill { filter, caller }, is_final).await;
         let count = response.count;
-        if response.is_partial && !(is_unique && count > 0) {
+        if response.is_partial && !is_final(&response) {
             return Err(incomplete(&format!("killed at least {count} clients")));
         }
         match count {

@@ -16,3 +16,22 @@ fn a_router_is_missing_before_it_is_gone() {
     assert_eq!(roster.router_of(29), Some((10, Presence::Joined)));
     assert_eq!(roster.others(10), Some(vec![30]));
 }
+
+#[test]
+fn only_a_router_that_has_left_without_notice_is_waited_for() {
+    let (start, mut roster) = (Instant::now(), Roster::default());
+    let later = start + REJOIN_GRACE;
+    roster.update(&[10, 20, 30, 40], start);
+    roster.dismiss(40);
+    roster.update(&[10, 20, 30], start);
+    assert_eq!(roster.attendance(None), Attendance::default());
+    roster.update(&[10, 30], start);
+    roster.expire(later);
+    roster.update(&[10], later);
+    let both_absent = roster.attendance(None);
+    assert_eq!(both_absent.last_departure, Some(later));
+    roster.update(&[10, 20], later);
+    assert_ne!(roster.attendance(None), both_absent, "a request must be sent again");
+    roster.update(&[10, 20, 30], later);
+    assert_eq!(roster.attendance(None).last_departure, None);
+}

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
-use resp::commands::{Rights, RuleError, Rules};
+use resp::commands::{Rights, Role, RuleError, Rules};
 use sha2::{Digest as _, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
@@ -106,6 +106,24 @@ impl Default for Account {
 }
 
 impl Account {
+    /// A user with the role `admin`, who accepts either any password or none.
+    pub fn administrator(accepts_any_password: bool) -> Self {
+        Self {
+            rights: Rights::of(Role::Admin),
+            is_on: true,
+            accepts_any_password,
+            ..Self::default()
+        }
+    }
+
+    /// Returns this account with one more password.
+    #[must_use]
+    pub fn with_password(mut self, password: &Secret) -> Self {
+        let digest = Digest::of(password.reveal());
+        self.digests.extend(Some(digest).filter(|it| !self.digests.contains(it)));
+        self
+    }
+
     /// A user with a role, and with passwords in clear text.
     pub(super) fn with_role(
         rights: Rights,

@@ -144,7 +144,7 @@ mod tests {
         let encoded = empty.encode_with(&[("shop", shop), ("idle", account(""))], 7);
         assert_eq!(encoded.as_deref(), Ok(FIXTURE));
         let record = empty.decode_next(FIXTURE.as_bytes()).expect("a record");
-        assert!(record.users.authenticate(b"shop", b"x", Origin::Stored).is_some());
+        assert!(record.users.authenticate(b"shop", b"x", Origin::Stored(1)).is_some());
         assert_eq!(empty.decode_next(b""), Some(UsersRecord::default()));
         assert_eq!(empty.decode_next(FIXTURE.replace("users 1", "users 2").as_bytes()), None);
     }

@@ -33,8 +33,8 @@ pub enum Origin {
     Password,
     /// In the users file.
     File,
-    /// By ACL SETUSER.
-    Stored,
+    /// By ACL SETUSER. The login lasts as long as the router's lease with this number.
+    Stored(u32),
 }
 
 /// The user of the single password, and of a server that requires none.

@@ -1,0 +1,47 @@
+//! Pure. The time for which a router may serve its copy of the stored users (ADR 27).
+
+use tokio::time::Instant;
+
+use crate::peers::LEASE;
+
+/// Counts a router's leases from 1. A login ends with its lease, because the router may then have
+/// missed that the user was deleted and created again, or that the connection was killed.
+pub(crate) type LeaseNumber = u32;
+
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    number: LeaseNumber,
+    until: Option<Instant>,
+}
+
+impl Lease {
+    /// The number of the lease, unless it has lapsed.
+    pub(super) fn at(&self, now: Instant) -> Option<LeaseNumber> {
+        self.until.is_some_and(|until| now < until).then_some(self.number)
+    }
+
+    /// Records that the router had missed no change before `confirmed_at`.
+    pub(super) fn renew(&mut self, confirmed_at: Instant, now: Instant) {
+        if self.at(now).is_none() {
+            self.number = self.number.wrapping_add(1);
+        }
+        self.until = self.until.max(Some(confirmed_at + LEASE));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_counts_from_its_confirmation_and_a_lapse_starts_a_new_one() {
+        let (start, mut lease) = (Instant::now(), Lease::default());
+        assert_eq!(lease.at(start), None);
+        lease.renew(start, start + LEASE / 2);
+        assert_eq!([lease.at(start + LEASE / 2), lease.at(start + LEASE)], [Some(1), None]);
+        lease.renew(start + LEASE / 2, start + LEASE / 2);
+        assert_eq!(lease.at(start + LEASE), Some(1));
+        lease.renew(start + LEASE, start + LEASE * 3 / 2);
+        assert_eq!(lease.at(start + LEASE * 3 / 2), Some(2));
+    }
+}
