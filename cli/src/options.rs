@@ -98,7 +98,7 @@ pub(crate) struct AccessOptions {
     pub(crate) token_file: Option<PathBuf>,
     /// File with the client password, reread at each login
     #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
-    password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
     /// Allow listening on addresses other than loopback without a login, which gives full access to
     /// anyone who can connect [env: RINGKV_NO_PASSWORD]
     #[arg(long)]

@@ -168,15 +168,19 @@ fn failure(error: RunError) -> Failure {
     Failure::with_code(error.exit_code(), error.into())
 }
 
-fn configure(args: NodeArgs) -> Result<Config, Failure> {
+fn configure(mut args: NodeArgs) -> Result<Config, Failure> {
+    // A pod takes the token as its password, because users' rules may restrict the single one. The
+    // token's file is no valid password while a rotation has added a second line.
+    let takes_token =
+        args.kubernetes.is_some() || args.access.password_file == args.access.token_file;
+    let stand_in = args.access.token_file.clone().filter(|_| takes_token);
+    args.access.password_file.take_if(|_| stand_in.is_some());
     let (token, password) = args.access.read()?;
     if password.is_some() && token.is_none() {
         let text = "--password-file requires --token-file, or routers could not connect; use the \
                     same token for all shards and routers";
         return Err(Failure::usage(text));
     }
-    // A pod of a cluster without a password still serves only routers.
-    let stand_in = args.access.token_file.clone().filter(|_| args.kubernetes.is_some());
     let password = password.or_else(|| stand_in.map(SecretFile::unchecked));
     let access = Access { token, password, tls: args.access.internal_tls()? };
     check_exposure(&args, &access)?;

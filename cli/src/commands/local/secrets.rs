@@ -85,11 +85,11 @@ impl Secrets {
             .chain(option("--token-file", token.as_ref()))
     }
 
-    /// The options for `ringkv node`. A shard without a password serves any local Redis client, so
-    /// the token stands in for it if the router has users.
+    /// The options for `ringkv node`. If the router has users, shards take the token as their
+    /// password, because the users' rules may restrict the single one.
     pub(super) fn host_options(&self) -> impl Iterator<Item = OsString> {
         let SecretPaths { password, users, token, .. } = &self.paths;
-        let password = password.as_ref().or(token.as_ref().filter(|_| users.is_some()));
+        let password = token.as_ref().filter(|_| users.is_some()).or(password.as_ref());
         option("--password-file", password).chain(option("--token-file", token.as_ref()))
     }
 }
