@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use receipts::SessionId;
 use resp::commands::Id;
-use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
+use resp::redis::{CommandResult, PasswordCheck, Reply, Session as ClientSession, is_refusal};
 use resp::{Command, Protocol};
 use ring::{Point, RangeSet, RingRange};
 use router_protocol::{Header, Hello, RequestContext};
@@ -152,6 +152,14 @@ impl ShardSession {
         self.blocked_ranges = self.blocked_ranges.union(&range.into());
         if self.blocked_ranges.len() > MAX_BLOCKED_RANGES {
             self.blocked_ranges = RangeSet::full();
+        }
+    }
+
+    /// [Stops the pipeline](Self::stop_pipeline) if this reply to the running request is a refusal.
+    #[inline]
+    pub fn heed_refusal(&mut self, reply: &Reply) {
+        if matches!(reply, Reply::Error(text) if is_refusal(text.as_bytes())) {
+            self.stop_pipeline();
         }
     }
 

@@ -1,6 +1,5 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
-use resp::redis::{Reply, is_refusal};
 use resp::{Command, Decoded};
 use router_protocol::Header;
 use tokio::time::Instant;
@@ -71,8 +70,8 @@ impl Connection {
         let held_number = std::mem::replace(&mut self.session.request_number, number);
         let held_header = std::mem::replace(&mut self.session.header, header);
         let finished = executor.overtake(&mut self.session, command);
-        if matches!(&finished, Some((Reply::Error(text), _)) if is_refusal(text.as_bytes())) {
-            self.session.stop_pipeline();
+        if let Some((reply, _)) = &finished {
+            self.session.heed_refusal(reply);
         }
         self.thread.end_request(&mut executor, &mut self.output);
         self.session.request_number = held_number;

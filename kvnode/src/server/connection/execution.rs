@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use resp::redis::{Reply, is_refusal};
+use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
 use router_protocol::exec;
 use shard_api::delta::Tag;
@@ -184,9 +184,7 @@ impl Connection {
     ) {
         match outcome {
             CommandOutcome::Reply(reply, batch) => {
-                if matches!(&reply, Reply::Error(text) if is_refusal(text.as_bytes())) {
-                    self.session.stop_pipeline();
-                }
+                self.session.heed_refusal(&reply);
                 self.push_reply(reply, batch);
             }
             CommandOutcome::ReplyWhenDurable(reply, batch) => {
