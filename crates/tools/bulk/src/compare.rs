@@ -22,8 +22,6 @@ use crate::{Cluster, Error, KeyPatterns};
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// The status of a pipeline whose replies exceed the router's limit.
 const REPLIES_TOO_LARGE: u16 = 422;
-/// The number of keys that one SCAN asks for.
-const SCAN_COUNT: &str = "1000";
 
 impl Cluster {
     /// Returns how each piece differs from its key in the cluster.
@@ -111,10 +109,7 @@ impl Cluster {
         cursor: Bytes,
         only: &KeyPatterns,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
-        let pattern = only.scan_pattern();
-        let mut words = vec![&b"SCAN"[..], &cursor, b"COUNT", SCAN_COUNT.as_bytes()];
-        words.extend(pattern.iter().flat_map(|pattern| [&b"MATCH"[..], pattern]));
-        let reply = self.call(number(database)?, Command::new(&words)).await?;
+        let reply = self.call(number(database)?, Command::new(&only.scan_command(cursor))).await?;
         let Some([Reply::Bulk(Some(next)), Reply::Array(Some(keys))]) = reply.as_slice() else {
             return Err(Error::invalid(format!("SCAN returned {reply:?}")));
         };

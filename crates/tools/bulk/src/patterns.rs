@@ -6,6 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use resp::redis::Glob;
 
+/// The number of keys that one SCAN asks for.
+const SCAN_COUNT: &str = "1000";
 /// The bytes that have a meaning in a glob pattern.
 const SPECIAL: &[u8] = b"*?[\\";
 
@@ -51,6 +53,13 @@ impl KeyPatterns {
     pub fn filter(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>, SlowPattern> {
         let selected = |key: Bytes| self.matches(&key).map(|it| it.then_some(key)).transpose();
         keys.into_iter().filter_map(selected).collect()
+    }
+
+    /// The words of a SCAN that returns at least the selected keys.
+    pub fn scan_command(&self, cursor: Bytes) -> Vec<Bytes> {
+        let mut words = vec!["SCAN".into(), cursor, "COUNT".into(), SCAN_COUNT.into()];
+        words.extend(self.scan_pattern().into_iter().flat_map(|it| ["MATCH".into(), it.into()]));
+        words
     }
 
     /// A MATCH for SCAN that returns at least the selected keys. It is only a prefix, because

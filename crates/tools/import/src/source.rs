@@ -190,7 +190,7 @@ impl Source {
         database: u32,
         cursor: Bytes,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), Error> {
-        let scan = scan_command(cursor, &self.settings.only);
+        let scan = self.settings.only.scan_command(cursor);
         let server = self.server(address).await?;
         server.select(database).await?;
         let reply = server.call(scan).await?;
@@ -305,11 +305,4 @@ impl Source {
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
         })
     }
-}
-
-/// A SCAN whose reply still has to be filtered.
-pub(crate) fn scan_command(cursor: Bytes, only: &bulk::KeyPatterns) -> Command {
-    let mut scan = command!["SCAN", cursor, "COUNT", BATCH_KEYS.to_string()];
-    scan.extend(only.scan_pattern().into_iter().flat_map(|it| command!["MATCH", it]));
-    scan
 }
