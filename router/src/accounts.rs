@@ -165,7 +165,8 @@ impl Accounts {
 
     fn compare(&self, attempt: Attempt<'_>) -> PasswordCheck {
         match self.compare_as(attempt.name, attempt.password) {
-            PasswordCheck::Incorrect if attempt.ignores_name => {
+            // Without a password of its own, `default` would turn every failure into a success.
+            PasswordCheck::Incorrect if attempt.ignores_name && !self.has_anonymous_user() => {
                 self.compare_as(DEFAULT_USER.as_bytes(), attempt.password)
             }
             outcome => outcome,
@@ -190,7 +191,7 @@ impl Accounts {
             Origin::Stored(_) if directory.lease.is_none() => return PasswordCheck::Unavailable,
             Origin::Stored(_) | Origin::File => {}
         }
-        let is_open = self.needs_no_password(&user.name);
+        let is_open = directory.get(&user.name).is_some_and(Account::gives_anyone_access);
         match self.stored.require_version().err().filter(|_| user.rights.has_own_rules()) {
             // Shards of the previous release would ignore the rules in scripts.
             Some(reason) => PasswordCheck::Refused(format!("users with ACL rules are {reason}")),

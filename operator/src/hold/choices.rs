@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crd::names::Component;
 use crd::{KvClusterStatus, ServiceType};
 use serde_json::{Value, json};
-use shard_api::Users;
+use shard_api::{NoPassword, Users};
 
 use crate::build::{USERS, is_isolated};
 use crate::observed::ObservedState;
@@ -46,7 +46,7 @@ pub(super) fn login(cluster: &ValidCluster) -> Option<Choice> {
 /// The choice of a cluster whose routers have confined users. `secrets` are given by name.
 pub(super) fn channels(cluster: &ValidCluster, secrets: &BTreeMap<String, Data>) -> Option<Choice> {
     let file = secrets.get(&cluster.names().router_users_secret())?.get(USERS)?;
-    Users::parse(&Users::without_invalid_lines(file)).ok()?.first_confined_line()?;
+    Users::parse(&Users::repair(file, b"", NoPassword::Refused)).ok()?.first_confined_line()?;
     (!is_stated(cluster, "RINGKV_PRIVATE_CHANNELS")).then_some(Choice::PrivateChannels)
 }
 

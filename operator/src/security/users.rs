@@ -2,7 +2,7 @@
 
 use crd::condition_reasons as reason;
 use ring::{ClusterVersion, Feature};
-use shard_api::Users;
+use shard_api::{NoPassword, Users};
 
 use super::supplied::Supplied;
 use super::{Data, Input, Kind};
@@ -52,11 +52,11 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
         Err(why) => {
             // An earlier release may have copied a file that is invalid now. Its routers keep that
             // file. In those of this release, an invalid line must not lock out the other users.
-            let last = stored.and_then(|it| it.get(USERS)).and_then(|bytes| {
+            let last = stored.and_then(|it| it.get(USERS)).map(|bytes| {
                 if input.cluster.runs_earlier_release() {
-                    return Some(bytes.clone());
+                    return bytes.clone();
                 }
-                Some(Users::without_invalid_lines(bytes)).filter(|it| Users::parse(it).is_ok())
+                Users::repair(bytes, b"", NoPassword::Refused)
             });
             let bytes = last.as_deref().or((!input.is_new).then_some(NO_USERS));
             (bytes.and_then(copy), Some(ConditionState::no(reason::INVALID_SECRET, why)))

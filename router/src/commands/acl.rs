@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use resp::Command;
-use resp::commands::{Denial, Kind, lookup, printable};
+use resp::commands::{Denial, Kind, Selector, lookup, printable};
 use resp::redis::{CommandResult, DEFAULT_USER, Reply};
 use shard_api::{Account, NoPassword};
 
@@ -51,26 +51,35 @@ fn describe(account: &Account) -> Reply {
     let mut fields = vec![
         ("flags", Reply::Set(account.flags().map(Reply::text).collect())),
         ("passwords", Reply::Array(account.hashes().map(Reply::text).collect())),
-        ("commands", Reply::text(rules.describe_commands())),
-        ("keys", Reply::text(rules.describe_keys())),
-        ("channels", Reply::text(rules.describe_channels())),
     ];
-    fields
-        .extend(rules.databases().map(|_| ("databases", Reply::text(rules.describe_databases()))));
-    fields.push(("selectors", Reply::Array(Vec::new())));
+    fields.extend(fields_of(rules.root()));
+    let selectors = rules.selectors().iter().map(|selector| map(fields_of(selector)));
+    fields.push(("selectors", Reply::Array(selectors.collect())));
+    map(fields)
+}
+
+fn fields_of(rules: &Selector) -> impl Iterator<Item = (&'static str, Reply)> {
+    let fields = [
+        ("commands", rules.describe_commands()),
+        ("keys", rules.describe_keys()),
+        ("channels", rules.describe_channels()),
+    ];
+    let databases = rules.databases().map(|_| ("databases", rules.describe_databases()));
+    fields.into_iter().chain(databases).map(|(name, text)| (name, Reply::text(text)))
+}
+
+fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
 }
 
-/// A confined user is taken to have selected one of its databases.
+/// The user is taken to have selected a database in which it may run the command.
 fn dry_run(command: &Command, account: &Account) -> CommandResult {
     let name = command.arg(3).unwrap_or_default();
     let unknown = || format!("ERR Command '{}' not found", printable(name, MAX_SHOWN_BYTES));
     let spec = lookup(name).filter(|spec| spec.kind != Kind::Internal).ok_or_else(unknown)?;
     let tried = command.slice(3..command.len()).filter(|tried| spec.has_arity(tried.len()));
     let tried = tried.ok_or_else(|| spec.arity_error())?;
-    let rights = account.rights();
-    let database = rights.databases().and_then(|own| own.iter().next()).unwrap_or(0);
-    match rights.check(spec, &tried, database) {
+    match account.rights().rules().check_anywhere(spec, &tried) {
         // Redis checks the patterns of SORT only when that runs.
         Ok(()) | Err(Denial::SortPattern) => Ok(Reply::Ok),
         Err(Denial::UnknownSubcommand(error)) => Err(error.into()),

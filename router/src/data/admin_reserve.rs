@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use net::{Refused, Stream, close};
-use resp::commands::{Id, Role, lookup};
+use resp::commands::{Id, lookup};
 use resp::redis::{PasswordCheck, Session, TOO_MANY_CLIENTS, limits_before_auth};
 use resp::{Command, CommandDecoder, Decoded, Limits};
 use tokio::io::AsyncReadExt as _;
@@ -84,7 +84,7 @@ async fn reserve(command: &Command, stream: &Stream, thread: &Thread) -> Option<
     let attempt =
         Attempt { host: caller.host(), name: &name, password: &password, ignores_name: false };
     let admin = match thread.router.authenticate(attempt, &caller).await {
-        PasswordCheck::Correct(user) if user.rights.role() == Role::Admin => user,
+        PasswordCheck::Correct(user) if user.rights.is_unrestricted() => user,
         _ => return None,
     };
     let permit =

@@ -16,7 +16,7 @@ const HIDDEN_REMEDY: &str = "Ask an admin, who can see the cause and the remedy.
 pub(super) fn is_visible(name: &KeyName, rights: &Rights) -> bool {
     Need::names(name.database).is_met_by(rights)
         && check(rights, name.database, &[Command::new(&[&b"TYPE"[..], &name.to_bytes()])]).is_ok()
-        && (!name.truncated || rights.rules().has_all_keys(KeyPermission::Any))
+        && (!name.truncated || rights.rules().has_all_keys(name.database, KeyPermission::Any))
 }
 
 /// Keeps only the user's own keys. Errors are hidden, because one about damage may name any key.

@@ -40,7 +40,7 @@ fn the_plan_has_prefixes_users_and_settings_but_no_secret() -> Result<()> {
         let mut source = server.client().await?;
         let commands = format!(
             "MSET shop:1 ab shop:2 cd plain 1 a\x1b:1 1; SELECT 3; SET it's*:1 1; \
-             ACL SETUSER shop on #{} ~shop:* +@all; ACL SETUSER x\x1b on nopass; \
+             ACL SETUSER shop on #{} ~shop:* +@all; ACL SETUSER x\x1b on nopass +info; \
              CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru notify-keyspace-events Ex",
             "5e88".repeat(16)
         );

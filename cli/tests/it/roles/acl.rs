@@ -186,3 +186,69 @@ fn nopass_works_only_if_the_owner_has_opted_out_of_logins() {
     assert_eq!(request(cluster.local.http, "", "GET /kv/catalog:1", "").0, 200);
     assert_eq!(request(cluster.local.http, "", "GET /kv/shop:1", "").0, 403);
 }
+
+#[test]
+fn a_user_for_health_checks_needs_no_password() {
+    let cluster = start("user health on nopass -@all +ping\n", "");
+    let mut probe = cluster.log_in("health anything").expect("a login");
+    probe.check(&[("PING", "+PONG"), ("DBSIZE", NO_COMMAND)]);
+    assert_eq!(request(cluster.local.http, &basic("health:x"), "GET /status", "").0, 403);
+    let refused = "-ERR Error in ACL SETUSER modifier: nopass";
+    cluster.client(Role::Admin).check(&[
+        ("ACL SETUSER probe on nopass +ping", "+OK"),
+        ("ACL SETUSER probe +flushall", refused),
+        ("ACL SETUSER probe (+keys|*)", refused),
+    ]);
+    assert!(cluster.log_in("probe anything").is_some());
+}
+
+#[test]
+fn selectors_and_the_roles_of_valkey_apply_in_each_database() {
+    let users = "role first ~a* db=1 +@all\nrole second ~b* db=2 +@all\n\
+        user member on >pw-member resetchannels -@all role=first,second\n";
+    let mut cluster = start(users, "");
+    let rules = "(~a* db=1 +@all) (~b* db=2 +@all)";
+    cluster
+        .client(Role::Admin)
+        .check(&[(&format!("ACL SETUSER stored on >pw-stored {rules}"), "+OK")]);
+    cluster.local.restart().expect("a restart");
+    let mut admin = cluster.client(Role::Admin);
+    let in_second =
+        |key| format!("EVAL redis.call('SELECT',2);return(redis.call('GET','{key}')) 0");
+    for user in ["member", "stored"] {
+        cluster.client_in(user, 1).check(&[
+            ("SET a 1", "+OK"),
+            ("SET b 1", "-NOPERM"),
+            ("MOVE a 2", "-NOPERM"),
+            ("SELECT 0", "-NOPERM"),
+            (&in_second("b"), "$-1"),
+            (&in_second("a"), "-"),
+            ("MULTI", "+OK"),
+            ("SELECT 2", "+QUEUED"),
+            ("GET b", "+QUEUED"),
+            ("EXEC", "*2 +OK $-1"),
+            ("GET a", "-NOPERM"),
+        ]);
+        admin.check(&[
+            (&format!("ACL DRYRUN {user} GET b"), "+OK"),
+            (&format!("ACL DRYRUN {user} GET c"), "$"),
+        ]);
+        let described = admin.call(&format!("ACL GETUSER {user}"));
+        assert!(described.contains("keys ~b* channels  databases db=2"), "{described}");
+    }
+    let listed = "-@all (~a* resetchannels db=1 +@all) (~b* resetchannels db=2 +@all)";
+    assert_eq!(admin.call("ACL LIST").matches(listed).count(), 2);
+    let mut stored = cluster.client_in("stored", 1);
+    admin.check(&[("ACL SETUSER stored clearselectors", "+OK")]);
+    stored.check(&[("GET a", NO_COMMAND)]);
+}
+
+#[test]
+fn a_rule_against_a_command_that_ringkv_lacks_forbids_only_administration_over_http() {
+    let cluster = start("user oncall on >pw-oncall ~* &* +@all -bgsave -backup\n", "");
+    assert_eq!(
+        request(cluster.local.http, &basic("oncall:pw-oncall"), "POST /snapshots", "").0,
+        403
+    );
+    cluster.client_in("oncall", 0).check(&[("ACL SETUSER other", "+OK"), ("FLUSHALL", "+OK")]);
+}

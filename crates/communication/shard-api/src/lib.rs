@@ -45,9 +45,9 @@ pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;
 pub use usage::{ProcessMetrics, memory_usage, memory_with_children, process_usage};
 pub use users::{
-    Account, AccountError, LineError, MAX_USERS_FILE_BYTES, NoPassword, Users, UsersError,
-    UsersRecord, is_password_rule,
+    Account, AccountError, AclRoleError, LineError, MAX_USERS_FILE_BYTES, NoPassword, Users,
+    UsersError, UsersRecord, is_password_rule,
 };
-pub use users_file::{UsersFile, UsersFileError};
+pub use users_file::{UsersFile, UsersFileError, users_digest};
 pub use view::{RangeClaim, ShardView};
 pub use watchdog::{MAX_UNRESPONSIVE, Watchdog};

@@ -1,20 +1,25 @@
 //! Pure. The format of a users file: lines of `NAME ROLE[:DATABASES] PASSWORD [PASSWORD]`, and
-//! those of Redis' ACL files, `user NAME RULE...`.
+//! those of Redis' ACL files, `user NAME RULE...` and Valkey's `role NAME RULE...`.
 
 mod account;
+mod acl_roles;
 mod misplaced;
+mod previous;
 mod record;
+mod repair;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use resp::commands::{Rights, Role};
+use resp::commands::{Rights, Role, Rules, RulesBuilder};
 use resp::redis::{Origin, User, parse_database};
 use ring::DatabaseSet;
 use shell::text::{self, BOM, TextError};
 
 use self::account::Digest;
 pub use self::account::{Account, AccountError, NoPassword, is_password_rule};
+pub use self::acl_roles::AclRoleError;
+use self::acl_roles::AclRoles;
 pub use self::record::UsersRecord;
 use crate::secret::{MAX_SECRET_BYTES, Secret};
 
@@ -22,6 +27,12 @@ use crate::secret::{MAX_SECRET_BYTES, Secret};
 pub const MAX_USERS_FILE_BYTES: usize = 256 << 10;
 /// The maximum length of a user's name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
+/// An error gives the reasons of this many invalid lines.
+const MAX_EXPLAINED_LINES: usize = 10;
+/// It gives the numbers of this many further ones.
+const MAX_NUMBERED_LINES: usize = 100;
+/// Starts a line of the stored record whose first word is the user's real line, in base64.
+const WRAPPED_PREFIX: &str = "base64:";
 
 /// The users of a cluster, with their roles and passwords. `Debug` hides the passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +40,7 @@ pub struct Users {
     accounts: BTreeMap<String, Arc<Account>>,
     first_confined_line: Option<usize>,
     first_acl_line: Option<usize>,
+    first_new_line: Option<usize>,
     has_comments: bool,
 }
 
@@ -41,9 +53,22 @@ pub enum UsersError {
     /// The file is not text.
     #[error(transparent)]
     Text(#[from] TextError),
-    /// The line with this number, counted from 1, is invalid.
-    #[error("line {0}: {1}")]
-    Line(usize, LineError),
+    /// The lines with these numbers, counted from 1, are invalid.
+    #[error("{}", explain(.0))]
+    Lines(Vec<(usize, LineError)>),
+}
+
+fn explain(lines: &[(usize, LineError)]) -> String {
+    let (first, rest) = lines.split_at(lines.len().min(MAX_EXPLAINED_LINES));
+    let mut parts =
+        Vec::from_iter(first.iter().map(|(number, why)| format!("line {number}: {why}")));
+    if !rest.is_empty() {
+        let (listed, others) = rest.split_at(rest.len().min(MAX_NUMBERED_LINES));
+        let numbers = listed.iter().map(|(number, _)| number.to_string());
+        let others = (!others.is_empty()).then(|| format!("and {} more", others.len()));
+        parts.push(format!("line {}", Vec::from_iter(numbers.chain(others)).join(", ")));
+    }
+    parts.join(". Also ")
 }
 
 /// Why a line of a users file is invalid.
@@ -102,10 +127,32 @@ pub enum LineError {
     Password,
     /// An earlier line has the same name.
     #[error(
-        "an earlier line defines the same user; a user has one role, so put all of its databases \
-         and passwords on one line"
+        "an earlier line defines the same name; put all of its databases, passwords and rules on \
+         one line"
     )]
     Duplicate,
+}
+
+/// A line of a users file that is neither blank nor a comment.
+struct Line<'a> {
+    number: usize,
+    text: &'a str,
+    kind: Kind,
+    /// What the line defines, if it is valid or a duplicate.
+    name: Option<&'a str>,
+    parsed: Result<(&'a str, Definition), LineError>,
+}
+
+/// What a line defines. Users and roles can have the same names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    User,
+    Role,
+}
+
+enum Definition {
+    User(Arc<Account>),
+    Role,
 }
 
 impl Users {
@@ -113,7 +160,7 @@ impl Users {
     /// has no users.
     ///
     /// # Errors
-    /// Fails if the file is too large or is not text, or at its first invalid line.
+    /// Fails if the file is too large or is not text, or has invalid lines.
     pub fn parse(bytes: &[u8]) -> Result<Self, UsersError> {
         Self::parse_with(bytes, NoPassword::Refused)
     }
@@ -126,37 +173,30 @@ impl Users {
         if bytes.len() > MAX_USERS_FILE_BYTES {
             return Err(UsersError::TooLarge);
         }
-        let mut users = Self::default();
-        for (number, line) in (1..).zip(decode(bytes)?.split('\n')) {
-            // Concatenating files leaves byte order marks in the middle.
-            let line = line.trim_start_matches(BOM).trim();
-            users.has_comments |= line.starts_with('#');
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let (name, account) =
-                parse_line(line, no_password).map_err(|it| UsersError::Line(number, it))?;
-            if account.rights.has_own_rules() || account.rights.role() == Role::Monitor {
-                users.first_acl_line.get_or_insert(number);
-            } else if account.rights.is_confined() {
-                users.first_confined_line.get_or_insert(number);
-            }
-            if users.accounts.insert(name.into(), account.into()).is_some() {
-                return Err(UsersError::Line(number, LineError::Duplicate));
+        let text = decode(bytes)?;
+        let has_comments = trimmed_lines(&text).any(|line| line.starts_with('#'));
+        let (mut users, mut errors) = (Self { has_comments, ..Self::default() }, Vec::new());
+        for Line { number, text, parsed, .. } in parse_lines(&text, no_password) {
+            match parsed {
+                Ok((name, Definition::User(account))) => {
+                    if account.rights.has_own_rules() || account.rights.role() == Role::Monitor {
+                        users.first_acl_line.get_or_insert(number);
+                    } else if account.rights.is_confined() {
+                        users.first_confined_line.get_or_insert(number);
+                    }
+                    if previous::is_new_line(text, &account) {
+                        users.first_new_line.get_or_insert(number);
+                    }
+                    users.accounts.insert(name.into(), account);
+                }
+                Ok((_, Definition::Role)) => {
+                    users.first_acl_line.get_or_insert(number);
+                    users.first_new_line.get_or_insert(number);
+                }
+                Err(error) => errors.push((number, error)),
             }
         }
-        Ok(users)
-    }
-
-    /// Replaces each line that is invalid by itself with a comment. A valid file stays as it is.
-    pub fn without_invalid_lines(bytes: &[u8]) -> Vec<u8> {
-        if Self::parse(bytes).is_ok() {
-            return bytes.to_vec();
-        }
-        let text = decode(bytes);
-        let lines = text.as_ref().map_or(bytes, String::as_bytes).split(|byte| *byte == b'\n');
-        let kept = lines.map(|line| if Self::parse(line).is_ok() { line } else { b"#" });
-        Vec::from_iter(kept).join(&b'\n')
+        if errors.is_empty() { Ok(users) } else { Err(UsersError::Lines(errors)) }
     }
 
     /// The number of the first line whose role names databases.
@@ -168,6 +208,11 @@ impl Users {
     /// role `monitor`.
     pub const fn first_acl_line(&self) -> Option<usize> {
         self.first_acl_line
+    }
+
+    /// The number of the first line that release 0.6.0 cannot read, such as one with a selector.
+    pub const fn first_line_unknown_to_previous(&self) -> Option<usize> {
+        self.first_new_line
     }
 
     /// Whether the file has neither a user nor a comment, as after a failed attempt to write it.
@@ -228,21 +273,80 @@ fn decode(bytes: &[u8]) -> Result<String, TextError> {
     Ok(text::decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// A user named `user` can have a role too. Its line is never a valid ACL line, and an ACL line
-/// never passes for it, because no password may look like a rule.
-fn parse_line(line: &str, no_password: NoPassword) -> Result<(&str, Account), LineError> {
-    let is_acl = line.split_whitespace().next().is_some_and(|it| it.eq_ignore_ascii_case("user"));
-    parse_role_line(line)
-        .or_else(|error| if is_acl { parse_acl_line(line, no_password) } else { Err(error) })
+fn trimmed_lines(text: &str) -> impl Iterator<Item = &str> {
+    // Concatenating files leaves byte order marks in the middle.
+    let is_padding = |it: char| it.is_whitespace() || BOM.contains(it);
+    text.split('\n').map(move |line| line.trim_start_matches(is_padding).trim_end())
 }
 
-fn parse_acl_line(line: &str, no_password: NoPassword) -> Result<(&str, Account), LineError> {
+/// Parses each line that is neither blank nor a comment.
+fn parse_lines(text: &str, no_password: NoPassword) -> Vec<Line<'_>> {
+    let lines = (1..).zip(trimmed_lines(text));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    // A user named `role` can have one of our roles.
+    let is_role = |line| starts_with_word(line, "role") && parse_role_line(line).is_err();
+    // A user may come before its roles.
+    let (role_lines, user_lines): (Vec<_>, Vec<_>) = lines.partition(|(_, line)| is_role(*line));
+    let (mut roles, mut names, mut lines) = (AclRoles::default(), BTreeSet::new(), Vec::new());
+    let mut add = |(number, text), kind, parsed: Result<_, LineError>| {
+        let name = parsed.as_ref().ok().map(|(name, _)| *name);
+        let is_first = name.is_none_or(|name| names.insert((kind, name)));
+        let parsed = if is_first { parsed } else { Err(LineError::Duplicate) };
+        lines.push(Line { number, text, kind, name, parsed });
+    };
+    for line in role_lines {
+        let parsed = parse_acl_role(line.1).map(|(name, selectors)| {
+            roles.define(name, selectors);
+            (name, Definition::Role)
+        });
+        add(line, Kind::Role, parsed);
+    }
+    for line in user_lines {
+        let parsed = parse_user(line.1, &roles, no_password);
+        add(line, Kind::User, parsed.map(|(name, it)| (name, Definition::User(it.into()))));
+    }
+    lines.sort_by_key(|line| line.number);
+    lines
+}
+
+fn starts_with_word(line: &str, keyword: &str) -> bool {
+    line.split_whitespace().next().is_some_and(|it| it.eq_ignore_ascii_case(keyword))
+}
+
+/// A user named `user` can have a role too. Its line is never a valid ACL line, and an ACL line
+/// never passes for it, because no password may look like a rule.
+fn parse_user<'a>(
+    line: &'a str,
+    roles: &AclRoles<'_>,
+    no_password: NoPassword,
+) -> Result<(&'a str, Account), LineError> {
+    match parse_role_line(line) {
+        Err(_) if starts_with_word(line, "user") => parse_acl_line(line, roles, no_password),
+        parsed => parsed,
+    }
+}
+
+fn parse_acl_line<'a>(
+    line: &'a str,
+    roles: &AclRoles<'_>,
+    no_password: NoPassword,
+) -> Result<(&'a str, Account), LineError> {
     let mut words = line.split_whitespace().skip(1);
     let name = words.next().ok_or(LineError::Fields)?;
     if !is_valid_name(name) {
         return Err(LineError::Name);
     }
-    Ok((name, Account::default().with_rules(words.map(str::as_bytes), no_password)?))
+    let words = words.map(str::as_bytes);
+    Ok((name, Account::default().with_rules_and_roles(words, roles, no_password)?))
+}
+
+/// Parses `role NAME RULE...`, and returns the selectors that the role's users get.
+fn parse_acl_role(line: &str) -> Result<(&str, Rules), LineError> {
+    let (mut words, mut rules) = (line.split_whitespace().skip(1), RulesBuilder::default());
+    let name = words.next().ok_or(LineError::Fields)?;
+    let selectors =
+        words.try_for_each(|it| rules.apply(it)).and_then(|()| rules.finish_as_selectors());
+    Ok((name, selectors.map_err(AccountError::Rule)?))
 }
 
 /// Whether an ACL line can have this name.

@@ -1,5 +1,6 @@
 //! Shell. A users file that may change at run time, such as a mounted Kubernetes Secret.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -8,6 +9,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
 use crate::users::{MAX_USERS_FILE_BYTES, NoPassword, Users};
@@ -15,13 +18,23 @@ use crate::users::{MAX_USERS_FILE_BYTES, NoPassword, Users};
 /// How often the file is read. A change takes up to two intervals to apply.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The users in a file, as of its last valid contents. Clones share them.
+/// The users in a file. Clones share them.
 #[derive(Clone, Debug)]
 pub struct UsersFile {
     path: PathBuf,
     no_password: NoPassword,
     users: watch::Sender<Arc<Users>>,
+    applied: watch::Sender<Applied>,
     has_reload_failed: Arc<AtomicBool>,
+}
+
+/// The valid file from which the current users come. `Debug` hides its passwords.
+struct Applied(Vec<u8>);
+
+impl fmt::Debug for Applied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Applied(..)")
+    }
 }
 
 /// Why a users file is invalid or cannot be read.
@@ -42,11 +55,13 @@ impl UsersFile {
     /// # Errors
     /// Fails if the file cannot be read or is invalid.
     pub fn open(path: PathBuf, no_password: NoPassword) -> Result<Self, UsersFileError> {
-        let users = parse(&path, &read(&path)?, no_password)?;
+        let bytes = read(&path)?;
+        let users = parse(&path, &bytes, no_password)?;
         Ok(Self {
             path,
             no_password,
             users: watch::Sender::new(Arc::new(users)),
+            applied: watch::Sender::new(Applied(bytes)),
             has_reload_failed: Arc::default(),
         })
     }
@@ -61,19 +76,29 @@ impl UsersFile {
         self.no_password
     }
 
-    /// Whether the file is missing or invalid, so that the previous users are still in use.
+    /// The [`users_digest`] of the file whose users are in use. While that has invalid lines, it
+    /// is the digest of [`Users::repair`]'s result.
+    pub fn digest(&self) -> String {
+        users_digest(&self.applied.borrow().0)
+    }
+
+    /// Whether the file is missing or invalid, so that some users may have their previous rights.
     pub fn has_reload_failed(&self) -> bool {
         self.has_reload_failed.load(Relaxed)
     }
 
-    /// Applies changes to the file, and never returns. While the file is missing or invalid, the
-    /// previous users stay.
+    /// Applies changes to the file, and never returns. While the file is missing, the previous
+    /// users stay. If it has invalid lines, [`Users::repair`] decides.
     pub async fn follow(self) {
         let mut observed = Observed::default();
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             if let Err(error) = self.reload(&mut observed) {
-                tracing::error!(%error, "keeping the previous users");
+                tracing::error!(
+                    %error,
+                    "the users file is not fully applied; the users of invalid lines, or all if it \
+                     is unreadable, keep their previous passwords and rights until it is corrected"
+                );
             }
         }
     }
@@ -87,17 +112,35 @@ impl UsersFile {
             return Ok(());
         }
         observed.n_reads = observed.n_reads.saturating_add(1);
-        if observed.n_reads == 2 {
-            let users = contents.and_then(|bytes| parse(&self.path, &bytes, self.no_password));
-            self.has_reload_failed.store(users.is_err(), Relaxed);
-            let users = users?;
-            if users != *self.users() {
-                tracing::info!(users = users.count(), "reloaded the users file");
-                self.users.send_replace(Arc::new(users));
-            }
+        if observed.n_reads != 2 {
+            return Ok(());
         }
-        Ok(())
+        let outcome = contents.and_then(|bytes| self.apply(&bytes));
+        self.has_reload_failed.store(outcome.is_err(), Relaxed);
+        outcome
     }
+
+    /// Applies as much of the file as is valid.
+    fn apply(&self, bytes: &[u8]) -> Result<(), UsersFileError> {
+        let (users, applied, outcome) = match parse(&self.path, bytes, self.no_password) {
+            Ok(users) => (users, bytes.to_vec(), Ok(())),
+            Err(error) => {
+                let repaired = Users::repair(bytes, &self.applied.borrow().0, self.no_password);
+                (parse(&self.path, &repaired, self.no_password)?, repaired, Err(error))
+            }
+        };
+        if users != *self.users() {
+            tracing::info!(users = users.count(), "reloaded the users file");
+            self.users.send_replace(Arc::new(users));
+        }
+        self.applied.send_replace(Applied(applied));
+        outcome
+    }
+}
+
+/// The SHA-256 of a users file, in hexadecimal.
+pub fn users_digest(bytes: &[u8]) -> String {
+    HEXLOWER.encode(&Sha256::digest(bytes))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, UsersFileError> {
@@ -125,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_stable_and_valid_contents_are_applied() {
+    fn only_stable_contents_and_valid_lines_are_applied() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("users");
         assert!(UsersFile::open(path.clone(), NoPassword::Refused).is_err());
@@ -143,6 +186,12 @@ mod tests {
             (Some("ann"), write, None),
             (None, write, None),
             (None, write, Some("cannot read")),
+            (Some("ann read a\nbob"), write, None),
+            (Some("ann read a\nbob"), read, Some("is invalid: line 2: expected NAME")),
+            (Some("bob read"), read, None),
+            (Some("bob read"), None, Some("is invalid: line 1: expected NAME")),
+            (Some("ann write a"), None, None),
+            (Some("ann write a"), write, None),
             (Some(""), write, None),
             (Some(""), None, None),
         ] {
@@ -157,5 +206,6 @@ mod tests {
             assert!(error.is_none() || file.has_reload_failed());
         }
         assert!(!file.has_reload_failed());
+        assert_eq!(file.digest(), users_digest(b""));
     }
 }

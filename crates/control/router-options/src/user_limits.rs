@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use resp::commands::Role;
 use resp::redis::User;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +31,7 @@ impl std::error::Error for InvalidUserLimits {}
 impl UserLimits {
     /// The limit of this user, if there is one.
     pub fn of(&self, user: &User) -> Option<usize> {
-        let general = (user.rights.role() != Role::Admin).then_some(self.others);
+        let general = (!user.rights.is_unrestricted()).then_some(self.others);
         self.named.get(&*user.name).copied().or(general).filter(|limit| *limit > 0)
     }
 
@@ -78,7 +77,7 @@ impl TryFrom<String> for UserLimits {
 
 #[cfg(test)]
 mod tests {
-    use resp::commands::Rights;
+    use resp::commands::{Rights, Role};
 
     use super::*;
 

@@ -255,9 +255,7 @@ impl<B: Backend> Host for Run<'_, B> {
 
     fn allows(&self, command: &Command) -> Option<bool> {
         let (rules, spec) = (self.rules.as_ref()?, lookup(command.name())?);
-        let is_inside =
-            |own| spec.check_confinement(command, own, self.backend.hash().database).is_ok();
-        Some(rules.check(spec, command).is_ok() && rules.databases().is_none_or(is_inside))
+        Some(rules.check(spec, command, self.backend.hash().database).is_ok())
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {
@@ -285,7 +283,7 @@ impl<'a, B: Backend> Run<'a, B> {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         if let Some(rules) = &self.rules {
-            rules.check(spec, command).map_err(denied)?;
+            rules.check(spec, command, self.backend.hash().database).map_err(denied)?;
         }
         match spec.id {
             Id::Time => return Ok(time_reply(self.backend.time())),
@@ -364,7 +362,7 @@ impl<'a, B: Backend> Run<'a, B> {
 #[cold]
 fn denied(denial: Denial) -> String {
     match denial {
-        Denial::UnknownSubcommand(error) => error,
+        Denial::UnknownSubcommand(_) | Denial::Database(..) => denial.into_error(),
         denial => format!("ERR ACL failure in script: this user {}", denial.predicate()),
     }
 }

@@ -54,7 +54,7 @@ mod tests {
         let mut cache = RulesCache::default();
         for number in 0..2 * MAX_CACHED_BYTES / ENTRY_BYTES {
             let rules = cache.of(&call(&format!("~{number}"))).expect("rules");
-            assert_eq!(rules.describe_keys(), format!("~{number}"));
+            assert_eq!(rules.root().describe_keys(), format!("~{number}"));
             assert!(cache.rules.len() <= 1 + MAX_CACHED_BYTES / ENTRY_BYTES);
         }
         assert!(cache.of(&call("+@all -future")).is_err());

@@ -20,7 +20,7 @@ pub(crate) use properties::Caching;
 pub use properties::{Change, Extent, Family, Growth};
 pub use rights::Rights;
 pub use role::Role;
-pub use rules::{Denial, MAX_RULES_BYTES, RuleError, Rules, RulesBuilder};
+pub use rules::{Denial, MAX_RULES_BYTES, RuleError, Rules, RulesBuilder, Selector};
 pub use subcommands::Operation;
 pub use table::{COMMANDS, Id};
 

@@ -78,7 +78,7 @@ impl Cluster {
                     "the cluster has had stored users, and may have deleted these; to get one, \
                      {command}"
                 ),
-                UserPolicy::Recover if account.needs_no_password() => {
+                UserPolicy::Recover if account.gives_anyone_access() => {
                     format!("they need no password; to get one, {command}")
                 }
                 UserPolicy::Recover | UserPolicy::Add | UserPolicy::Replace => {

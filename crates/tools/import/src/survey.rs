@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use bulk::KeyPatterns;
+use resp::commands::{RuleError, Rules, RulesBuilder};
 use serde::Serialize;
 
 /// A prefix ends with the first of these after the key's first byte.
@@ -81,13 +82,31 @@ pub struct DifferentSetting {
 pub struct User {
     /// The user's name.
     pub name: String,
-    /// Its first key patterns, as rules such as `~shop:*`, followed by `...` if there are more.
+    /// Its first key patterns and Valkey's roles, as rules such as `~shop:*`, followed by `...` if
+    /// there are more.
     pub keys: Vec<String>,
-    /// The kinds of rule that it has and a users file refuses: `nopass` and `selectors`.
+    /// The kinds of rule that it has and a users file refuses, which can be `nopass`.
     pub refused: Vec<&'static str>,
     /// Whether this is the default user, and may do everything.
     #[serde(skip)]
     pub(crate) is_plain_default: bool,
+}
+
+/// Whether a rule of ACL LIST is a flag or the hash of a password.
+pub(crate) fn is_login_rule(rule: &[u8]) -> bool {
+    matches!(rule, [b'#', ..] | b"on" | b"off" | b"nopass")
+}
+
+/// The rights that the rules of a line of ACL LIST give. Returns `None` if ringkv refuses them, or
+/// they depend on Valkey's roles.
+pub(crate) fn parse_rules(words: &[&[u8]]) -> Option<Rules> {
+    let mut rules = RulesBuilder::default();
+    for word in words.iter().filter(|word| !is_login_rule(word)) {
+        // A rule for a command that ringkv does not know has no effect.
+        let applied = rules.apply(str::from_utf8(word).ok()?);
+        matches!(applied, Ok(()) | Err(RuleError::UnknownName(_))).then_some(())?;
+    }
+    rules.finish().ok()
 }
 
 impl User {
@@ -95,18 +114,18 @@ impl User {
     pub(crate) fn parse(line: &[u8]) -> Option<Self> {
         let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let [_, name, rules @ ..] = &words[..] else { return None };
-        let mut parts = rules.split(|rule| rule.starts_with(b"("));
-        let (rules, has_selectors) = (parts.next()?, parts.next().is_some());
         let has = |rule: &str| rules.contains(&rule.as_bytes());
-        let mut patterns = rules.iter().filter(|it| matches!(it, [b'~' | b'%', ..]));
-        let mut keys = Vec::from_iter(patterns.by_ref().take(MAX_USER_PATTERNS).map(|it| text(it)));
+        let patterns = rules.iter().map(|it| it.strip_prefix(b"(").unwrap_or(it));
+        let mut patterns =
+            patterns.filter(|it| matches!(it, [b'~' | b'%', ..]) || it.starts_with(b"role="));
+        let mut keys = Vec::from_iter(patterns.by_ref().take(MAX_USER_PATTERNS).map(text));
         keys.extend(patterns.next().map(|_| "...".to_owned()));
-        let refused = [(has("nopass"), "nopass"), (has_selectors, "selectors")];
+        let is_exposed = has("nopass") && parse_rules(rules).is_none_or(|it| it.have_access());
         let may_do_all = has("~*") && has("+@all") && !rules.iter().any(|it| it.starts_with(b"-"));
         has("on").then(|| Self {
             name: text(name),
             keys,
-            refused: refused.into_iter().filter_map(|(has, kind)| has.then_some(kind)).collect(),
+            refused: Vec::from_iter(is_exposed.then_some("nopass")),
             is_plain_default: *name == b"default" && may_do_all,
         })
     }
@@ -214,9 +233,9 @@ mod tests {
     #[test]
     fn a_user_has_no_secret_and_is_escaped_and_bounded() {
         let user = User::parse(b"user a\x1b on nopass #5e88 ~a:* %R~b\xff +@all (~c +get)");
-        let expected =
-            r#"{"name":"a\\x1b","keys":["~a:*","%R~b\\xff"],"refused":["nopass","selectors"]}"#;
+        let expected = r#"{"name":"a\\x1b","keys":["~a:*","%R~b\\xff","~c"],"refused":["nopass"]}"#;
         assert_eq!(serde_json::to_string(&user).unwrap(), expected);
+        assert!(User::parse(b"user health on nopass -@all +ping").unwrap().refused.is_empty());
         assert_eq!(User::parse(b"user old off ~* +@all"), None);
         let long = format!(" ~{}", "x".repeat(MAX_WORD_BYTES)).repeat(2 * MAX_USER_PATTERNS);
         let keys = User::parse(format!("user a on{long}").as_bytes()).unwrap().keys;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use resp::commands::{COMMANDS, CommandSpec, Kind, RuleError, Rules, RulesBuilder};
+use resp::commands::{COMMANDS, CommandSpec, Kind, Rules, Selector};
 
 use crate::status::{Version, parse_version};
-use crate::survey::User;
+use crate::survey::{User, is_login_rule, parse_rules};
 
 /// How many users a warning names.
 const MAX_LISTED_USERS: usize = 20;
@@ -51,7 +51,7 @@ pub(crate) fn warnings(
 struct Account<'a> {
     /// The flags and the hashes of the passwords.
     login: BTreeSet<&'a str>,
-    /// `None` if the line has to be rewritten for ringkv, as one with a selector does.
+    /// `None` if the line has to be rewritten for ringkv, or depends on Valkey's roles.
     rules: Option<Rules>,
 }
 
@@ -60,14 +60,10 @@ impl<'a> Account<'a> {
     fn parse(line: &'a [u8]) -> Option<(&'a [u8], Self)> {
         let mut words = line.split(|byte| *byte == b' ');
         let name = words.nth(1)?;
-        let is_login = |it: &&str| it.starts_with('#') || matches!(*it, "on" | "off" | "nopass");
-        let (login, rest): (Vec<_>, Vec<_>) =
-            words.filter_map(|word| str::from_utf8(word).ok()).partition(is_login);
-        let mut rules = RulesBuilder::default();
-        // A rule for a command that ringkv does not know has no effect.
-        let is_valid = |rule| matches!(rules.apply(rule), Ok(()) | Err(RuleError::UnknownName(_)));
-        let rules = rest.into_iter().all(is_valid).then(|| rules.finish().ok()).flatten();
-        Some((name, Self { login: login.into_iter().collect(), rules }))
+        let words = Vec::from_iter(words);
+        let login = words.iter().filter(|word| is_login_rule(word));
+        let login = login.filter_map(|word| str::from_utf8(word).ok()).collect();
+        Some((name, Self { login, rules: parse_rules(&words) }))
     }
 
     fn only_reads(&self) -> bool {
@@ -77,7 +73,7 @@ impl<'a> Account<'a> {
 
     /// What is different about this user of the source in the cluster.
     fn difference(&self, in_cluster: &Self, version: Version) -> Option<&'static str> {
-        // ringkv refuses `nopass`, so such a user is either turned off or given a password.
+        // ringkv mostly refuses `nopass`, so such a user may be turned off or given a password.
         let has_password = !self.login.contains("nopass");
         if !in_cluster.login.contains("on") {
             return has_password.then_some("turned off");
@@ -85,9 +81,14 @@ impl<'a> Account<'a> {
             return Some("passwords");
         }
         let (one, other) = self.rules.as_ref().zip(in_cluster.rules.as_ref())?;
-        let differ = |describe: fn(&Rules) -> String| {
-            let [one, other] = [one, other].map(describe);
-            BTreeSet::from_iter(one.split(' ')) != BTreeSet::from_iter(other.split(' '))
+        if one.selectors().len() != other.selectors().len() {
+            return Some("selectors");
+        }
+        let pairs = || one.all().zip(other.all());
+        let differ = |describe: fn(&Selector) -> String| {
+            pairs().map(|(one, other)| [one, other].map(describe)).any(|[one, other]| {
+                BTreeSet::from_iter(one.split(' ')) != BTreeSet::from_iter(other.split(' '))
+            })
         };
         let is_comparable = |spec: &&CommandSpec| {
             let is_plain = !spec.is_container() && !spec.name.contains('.');
@@ -95,10 +96,10 @@ impl<'a> Account<'a> {
         };
         let mut commands = COMMANDS.iter().filter(is_comparable).flat_map(CommandSpec::operations);
         let kinds = [
-            ("keys", differ(Rules::describe_keys)),
+            ("keys", differ(Selector::describe_keys)),
             // Redis 6.0 has no rules for channels.
-            ("channels", version > [6, 0] && differ(Rules::describe_channels)),
-            ("commands", commands.any(|it| one.allows(it) != other.allows(it))),
+            ("channels", version > [6, 0] && differ(Selector::describe_channels)),
+            ("commands", commands.any(|it| pairs().any(|(a, b)| a.allows(it) != b.allows(it)))),
         ];
         kinds.into_iter().find_map(|(kind, differs)| differs.then_some(kind))
     }

@@ -155,9 +155,10 @@ impl Caches {
             let Some(cache) = self.cache(id).filter(|it| it.is_confirmed.get()) else { continue };
             let rights = cache.client.state.borrow().session.rights().clone();
             if cache.is_broadcast && rights.rules().has_patterns() {
-                keys.retain(|key| rights.rules().allows_key(key, KeyPermission::Any));
+                keys.retain(|key| rights.rules().allows_key(database, key, KeyPermission::Any));
             }
-            if id == origin || !rights.allows(database) {
+            // A connection can be in a database that its user may not select, as after AUTH.
+            if id == origin || rights.databases().is_some_and(|own| !own.contains(database)) {
                 // The client is not told, so it may still cache a key of that name.
                 let is_reader = !cache.is_broadcast;
                 self.track(id, keys.iter().filter(|_| is_reader).map(|key| &key[..]));

@@ -39,7 +39,7 @@ pub(super) async fn get(
     let delimiter = query.get("delimiter", "one byte", |it| <[u8; 1]>::try_from(it).ok())?;
     let [delimiter] = delimiter.unwrap_or(*b":");
     // The estimate rests on a sample of all keys.
-    if !permit.confirm()?.rules().has_all_keys(KeyPermission::R) {
+    if !permit.confirm()?.rules().has_all_keys(query.database()?, KeyPermission::R) {
         let cause = "sizes by prefix need the right to read all keys";
         return Err(refused(cause, Reason::Key, Some("*".to_owned())));
     }

@@ -18,18 +18,14 @@ const UNITS: [(&str, &[(&str, &str)]); 2] = [
         "unit/acl-v2",
         &[
             ("*NOPERM*keys*", "*NOPERM*key*"),
-            // The test of SORT means the same without its selectors.
-            ("(+sort ~mylist)", "+sort ~mylist"),
-            ("(+sort ~mylist ~v*)", "~v*"),
-            ("(+sort ~mylist %W~*)", "%W~*"),
-            ("(+sort ~mylist %R~*)", "%R~*"),
+            // An error does not quote a rule, which may be a password, and ends with a remedy.
+            ("modifier '(*)*", "modifier*"),
+            ("\"*ERR*Syntax error\" $err", "\"*ERR*Syntax error*\" $err"),
         ],
     ),
 ];
 /// ringkv has no MIGRATE, so these lines are dropped from a test that also covers other commands.
 const DROPPED_LINES: &str = "DRYRUN command-test MIGRATE";
-/// A cluster does not start with this users file, so the block that uses it is left out.
-const REFUSED_FILE: &str = "userwithselectors.acl";
 /// The tests of other units that create users.
 const SINGLE_TESTS: [(&str, &str); 2] =
     [("unit/other", "RESET clears authenticated state"), ("unit/scripting", "Script ACL check")];
@@ -44,7 +40,7 @@ fn redis_tcl_with_users() -> anyhow::Result<()> {
         let path = directory.join(format!("tests/{unit}.tcl"));
         let text = patch(&fs::read_to_string(&path)?, patches)?;
         let blocks = text.split_inclusive("\n}\n").filter(|block| block.contains("start_server"));
-        for block in blocks.filter(|block| !block.contains(REFUSED_FILE)) {
+        for block in blocks {
             fs::write(&path, block)?;
             let users = users_of(block, &directory.join("tests/assets"))?;
             with_users(&users, |address| run_unit(directory, address, unit, &[], &mut results))?;

@@ -1,14 +1,17 @@
-//! Generated rules give the same decisions as in Redis, for every command that both have.
+//! Generated rules give the same decisions as in Redis, for every command that both have, and
+//! the commands then do as ACL DRYRUN has said.
 
 use std::collections::BTreeSet;
 
 use e2e::redis_server::{Flavor, PASSWORD, RedisServer};
-use resp::commands::{COMMANDS, Category, CommandSpec, Operation, Role};
+use resp::commands::{COMMANDS, Category, CommandSpec, Id, Operation, Role, lookup};
 use shell::rng::SplitMix64;
 
-use super::{Client, Cluster, cases};
+use super::{Client, Fixture, SCRIPT, cases};
 
 const N_USERS: usize = 60;
+/// This many of them also run the commands.
+const N_ACTIVE_USERS: usize = 12;
 const PATTERNS: &str =
     "{k}s {k}n {k}[hlmz] {k}[^n] {k}? {k}* *k* *[a-r] oth* other \\{k}x news n?w* *";
 /// The forms in which an option changes what a command needs, and those with several channels.
@@ -26,7 +29,15 @@ fn operations() -> Vec<Operation> {
     public.flat_map(CommandSpec::operations).collect()
 }
 
+/// Rules with up to two selectors, and a further one that lets scripts run.
 fn generate(random: &mut SplitMix64, operations: &[Operation]) -> String {
+    let root = generate_selector(random, operations);
+    let selectors = 0..random.next_u64() % 3;
+    let selectors = selectors.map(|_| format!(" ({})", generate_selector(random, operations)));
+    format!("{root}{} (+eval)", String::from_iter(selectors))
+}
+
+fn generate_selector(random: &mut SplitMix64, operations: &[Operation]) -> String {
     let mut below = |limit: usize| random.next_u64() as usize % limit;
     let patterns = Vec::from_iter(PATTERNS.split(' '));
     let mut rules = vec![["+@all", "-@all"][below(2)].to_owned()];
@@ -52,7 +63,7 @@ fn generate(random: &mut SplitMix64, operations: &[Operation]) -> String {
 
 /// Whether each line is allowed, or `None` if the server does not have it.
 fn decide(client: &mut Client, rules: &str, lines: &[String]) -> Vec<Option<bool>> {
-    assert_eq!(client.call(&format!("ACL SETUSER u reset {rules}")), "OK", "{rules}");
+    assert_eq!(client.call(&format!("ACL SETUSER u reset on >pw-u {rules}")), "OK", "{rules}");
     let mut decisions = Vec::new();
     for batch in lines.chunks(100) {
         client.send_all(batch.iter().map(|line| format!("ACL DRYRUN u {line}")));
@@ -62,11 +73,59 @@ fn decide(client: &mut Client, rules: &str, lines: &[String]) -> Vec<Option<bool
     decisions
 }
 
+/// Runs the lines, and returns whether the rules have let each of them pass.
+fn run(client: &mut Client, lines: &[String]) -> Vec<bool> {
+    let denials = ["NOPERM", "ACL failure in script", "insufficient ACL permissions"];
+    let mut outcomes = Vec::new();
+    for batch in lines.chunks(100) {
+        for line in batch {
+            let script = line.strip_prefix("in script: ");
+            let prefix = if script.is_some() { &["EVAL", SCRIPT, "0"][..] } else { &[] };
+            let words = prefix.iter().copied().chain(script.unwrap_or(line).split(' '));
+            client.send_raw(resp::Command::new(&Vec::from_iter(words)).raw());
+        }
+        let replies = batch.iter().map(|_| client.reply());
+        outcomes.extend(replies.map(|reply| !denials.iter().any(|it| reply.contains(it))));
+    }
+    outcomes
+}
+
+/// Checks that the forbidden lines are refused and change nothing, and that the others pass, also
+/// in scripts. Allowed commands that block or have no keys would disturb the test.
+fn check_outcomes(fixture: &mut Fixture, redis_port: u16, decided: &[(&str, bool)], rules: &str) {
+    let (mut forbidden, mut allowed) = (Vec::new(), Vec::new());
+    for &(line, is_allowed) in decided {
+        let spec = lookup(line.split(' ').next().expect(line).as_bytes()).expect(line);
+        let is_plain = (spec.keys.first > 0 || spec.publishes())
+            && !spec.categories.contains(Category::Blocking);
+        let lines = if is_allowed { &mut allowed } else { &mut forbidden };
+        lines.extend((is_plain || !is_allowed).then(|| line.to_owned()));
+        if is_plain && !spec.is_script() && spec.id != Id::Watch {
+            lines.push(format!("in script: {line}"));
+        }
+    }
+    let mut ringkv = fixture.cluster.log_in("u pw-u").expect("a login");
+    for (line, passes) in forbidden.iter().zip(run(&mut ringkv, &forbidden)) {
+        assert!(!passes, "{rules}: {line}");
+    }
+    assert!(!fixture.take_change(), "{rules}");
+
+    let mut redis = Client::connect(redis_port);
+    assert_eq!(redis.call("AUTH u pw-u"), "OK");
+    let [expected, actual] = [&mut redis, &mut ringkv].map(|it| run(it, &allowed));
+    for (line, (expected, actual)) in allowed.iter().zip(expected.into_iter().zip(actual)) {
+        assert_eq!(actual, expected, "{rules}: {line}");
+        // The patterns of SORT are checked only when it runs.
+        assert!(actual || line.contains("BY w*"), "{rules}: {line}");
+    }
+    fixture.reset();
+}
+
 #[test]
 fn every_decision_equals_that_of_redis() -> anyhow::Result<()> {
     e2e::scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis8, &[]).await? else { return Ok(()) };
-        let (mut redis, cluster) = (Client::connect(server.port()), Cluster::start(""));
+        let (mut redis, mut fixture) = (Client::connect(server.port()), Fixture::start());
         assert_eq!(redis.call(&format!("AUTH {PASSWORD}")), "OK");
         let mut operations = operations();
         let mut lines = Vec::from_iter(cases().map(|(line, ..)| line.to_owned()));
@@ -87,14 +146,19 @@ fn every_decision_equals_that_of_redis() -> anyhow::Result<()> {
             .retain(|it| !["json.", "ringkv.", "sentinel"].iter().any(|own| it.starts_with(own)));
         assert_eq!(unknown, ["client|capa", "delifeq", "script|show"], "only Valkey has these");
 
-        let (mut ringkv, mut random) = (cluster.client(Role::Admin), SplitMix64::new(112));
+        let (mut ringkv, mut random) = (fixture.cluster.client(Role::Admin), SplitMix64::new(112));
         let mut n_allowed = 0;
-        for _ in 0..N_USERS {
+        for number in 0..N_USERS {
             let rules = generate(&mut random, &operations);
             let [expected, actual] = [&mut redis, &mut ringkv].map(|it| decide(it, &rules, &lines));
             for (line, (expected, actual)) in lines.iter().zip(expected.iter().zip(actual)) {
                 assert_eq!(actual, *expected, "{rules}: {line}");
                 n_allowed += usize::from(actual == Some(true));
+            }
+            if number < N_ACTIVE_USERS {
+                let decided =
+                    lines.iter().zip(expected).map(|(line, it)| (&**line, it == Some(true)));
+                check_outcomes(&mut fixture, server.port(), &Vec::from_iter(decided), &rules);
             }
         }
         let n_decisions = N_USERS * lines.len();

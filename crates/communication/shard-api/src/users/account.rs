@@ -7,6 +7,7 @@ use resp::commands::{Rights, Role, RuleError, Rules};
 use sha2::{Digest as _, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
+use super::acl_roles::{AclRoleError, AclRoles, role_list};
 use crate::secret::Secret;
 
 /// The maximum number of passwords of one user.
@@ -19,7 +20,7 @@ pub(super) struct Digest([u8; 32]);
 /// Whether a user may lack a password.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NoPassword {
-    /// The rule `nopass` is invalid for a user who is on.
+    /// The rule `nopass` is invalid for a user who is on, and can see or change anything.
     #[default]
     Refused,
     /// The cluster's owner has opted out of logins.
@@ -44,6 +45,9 @@ pub enum AccountError {
     /// A rule for commands, keys or channels is invalid.
     #[error(transparent)]
     Rule(#[from] RuleError),
+    /// A role of Valkey's ACL files cannot be given.
+    #[error(transparent)]
+    Role(#[from] AclRoleError),
     /// A hash is malformed.
     #[error(
         "The password hash must be exactly 64 hexadecimal characters; a comment needs its own line"
@@ -55,10 +59,11 @@ pub enum AccountError {
     /// The user has too many passwords.
     #[error("a user can have at most {MAX_PASSWORDS} passwords; remove old ones with resetpass")]
     TooManyPasswords,
-    /// The user could log in without a password.
+    /// The user has access, and could log in without a password.
     #[error(
-        "nopass would let anyone log in; give the user a password or the rule off, or outside \
-         Kubernetes accept that with --no-password"
+        "nopass would let anyone log in, so it is for users without keys and channels whose \
+         commands reveal and change nothing, such as PING; give the user a password or the rule \
+         off, or outside Kubernetes accept that with --no-password"
     )]
     NoPassword,
 }
@@ -142,15 +147,27 @@ impl Account {
     /// # Errors
     /// Fails at the first invalid rule.
     pub fn with_rules<'a>(
-        mut self,
+        self,
         words: impl IntoIterator<Item = &'a [u8]>,
         no_password: NoPassword,
     ) -> Result<Self, AccountError> {
-        let mut rules = self.rights.rules().to_builder();
+        self.with_rules_and_roles(words, &AclRoles::default(), no_password)
+    }
+
+    /// Like [`Self::with_rules`], in a file that defines these roles.
+    pub(super) fn with_rules_and_roles<'a>(
+        mut self,
+        words: impl IntoIterator<Item = &'a [u8]>,
+        roles: &AclRoles<'_>,
+        no_password: NoPassword,
+    ) -> Result<Self, AccountError> {
+        let (mut rules, mut own_roles) = (self.rights.rules().to_builder(), None);
         for word in words {
             let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
+            let text = || str::from_utf8(word).map_err(|_| RuleError::Syntax);
             match word {
                 [] => {}
+                _ if rules.is_in_selector() => rules.apply(text()?)?,
                 [b'>', password @ ..] => {
                     self.add(Digest::of(password), Secret::new(password).ok())?;
                 }
@@ -162,16 +179,20 @@ impl Account {
                     (self.digests, self.secret) = (Vec::new(), None);
                     self.accepts_any_password = is("nopass");
                 }
-                _ if is("reset") => (self, rules) = Default::default(),
-                _ => rules.apply(str::from_utf8(word).map_err(|_| RuleError::Syntax)?)?,
+                _ if is("reset") => (self, rules, own_roles) = Default::default(),
+                _ if is("resetroles") => own_roles = None,
+                _ if let Some(list) = role_list(word) => own_roles = Some(list),
+                _ => rules.apply(text()?)?,
             }
         }
-        if self.needs_no_password() && no_password == NoPassword::Refused {
-            return Err(AccountError::NoPassword);
-        }
+        own_roles.map_or(Ok(()), |list| roles.grant(list, &mut rules))?;
         let rights = Rights::with_rules(rules.finish()?);
         let first_database = rights.databases().and_then(|own| own.iter().next());
-        Ok(Self { rights, first_database, ..self })
+        let account = Self { rights, first_database, ..self };
+        match no_password {
+            NoPassword::Refused if account.gives_anyone_access() => Err(AccountError::NoPassword),
+            _ => Ok(account),
+        }
     }
 
     fn add(&mut self, digest: Digest, secret: Option<Secret>) -> Result<(), AccountError> {
@@ -209,6 +230,12 @@ impl Account {
         self.is_on && self.accepts_any_password
     }
 
+    /// Whether anyone can log in as this user, and then see or change something. A user for health
+    /// checks, who may only PING, does not count.
+    pub fn gives_anyone_access(&self) -> bool {
+        self.needs_no_password() && self.rights.rules().have_access()
+    }
+
     /// Whether the user is on, and has the password with this digest.
     pub(super) fn accepts(&self, given: Digest) -> bool {
         let matches = self.digests.iter().map(|known| known.0.ct_eq(&given.0));
@@ -229,11 +256,16 @@ impl Account {
 
     /// The user's line in an ACL file.
     pub fn describe(&self, name: &str) -> String {
-        let mut line = format!("user {name}");
+        format!("user {name}{} {}", self.describe_login(), self.rights.rules())
+    }
+
+    /// The flags and the hashes, each after a space.
+    pub(super) fn describe_login(&self) -> String {
+        let mut line = String::new();
         for word in self.flags().map(str::to_owned).chain(self.hashes().map(|it| format!("#{it}")))
         {
             let _ = write!(line, " {word}");
         }
-        format!("{line} {}", self.rights.rules())
+        line
     }
 }

@@ -3,6 +3,7 @@
 
 use resp::commands::lookup;
 
+use super::acl_roles::is_role_rule;
 use super::{LineError, parse_rights};
 
 /// The length of the longest word that counts as stray punctuation, such as `=`, `->` or `...`.
@@ -79,6 +80,7 @@ fn is_acl_rule(word: &str) -> bool {
     let is_digest =
         |it: &str| it.len() == DIGEST_DIGITS && it.bytes().all(|byte| byte.is_ascii_hexdigit());
     ACL_KEYWORDS.contains(&lower.as_str())
+        || is_role_rule(rule)
         || ACL_PREFIXES.iter().any(|prefix| lower.starts_with(prefix))
         || rule.ends_with(":*")
         || rule.strip_prefix('!').is_some_and(is_digest)

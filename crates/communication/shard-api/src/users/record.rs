@@ -5,11 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use data_encoding::BASE64;
 use resp::redis::{MARKER_DATABASE, USERS_KEY};
 use resp::{Command, Value};
 use ring::{KeyHash, Point};
 
-use super::{Account, NoPassword, Users, is_valid_name, parse_acl_line};
+use super::acl_roles::AclRoles;
+use super::previous::stored_line;
+use super::{Account, NoPassword, Users, WRAPPED_PREFIX, is_valid_name, parse_acl_line};
 
 /// The maximum size of the record, in bytes. It holds several thousand users.
 const MAX_RECORD_BYTES: usize = 1 << 20;
@@ -76,8 +79,7 @@ impl UsersRecord {
             let known = self.lines.get(name).filter(|known| ***known == *line);
             let (line, account) = match known.zip(self.users.accounts.get(name)) {
                 Some((line, account)) => (Arc::clone(line), Arc::clone(account)),
-                // A login checks whether the cluster still allows `nopass`.
-                None => (line.into(), parse_acl_line(line, NoPassword::Allowed).ok()?.1.into()),
+                None => (line.into(), decode_line(line)?.into()),
             };
             lines.insert(name.to_owned(), line);
             users.accounts.insert(name.to_owned(), account);
@@ -105,7 +107,7 @@ impl UsersRecord {
                         .to_owned());
                 }
                 Some(account) => {
-                    lines.insert((*name).to_owned(), account.describe(name).into());
+                    lines.insert((*name).to_owned(), stored_line(name, account).into());
                 }
             }
         }
@@ -120,6 +122,15 @@ impl UsersRecord {
     }
 }
 
+fn decode_line(line: &str) -> Option<Account> {
+    let line = match line.split(' ').next()?.strip_prefix(WRAPPED_PREFIX) {
+        Some(wrapped) => &String::from_utf8(BASE64.decode(wrapped.as_bytes()).ok()?).ok()?,
+        None => line,
+    };
+    // A login checks whether the cluster still allows `nopass`.
+    Some(parse_acl_line(line, &AclRoles::default(), NoPassword::Allowed).ok()?.1)
+}
+
 #[cfg(test)]
 mod tests {
     use resp::redis::Origin;
@@ -131,6 +142,11 @@ mod tests {
         user idle off resetchannels -@all\n\
         user shop on #2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881 ~shop:* \
         %R~catalog:* resetchannels &shop.* db=1 +@all -@dangerous\n";
+
+    /// A line with rules that release 0.6.0 cannot parse.
+    const WRAPPED_FIXTURE: &str = "# ringkv users 1 revision 7\n\
+        base64:dXNlciBldGwgb24gfmEgcmVzZXRjaGFubmVscyArQGFsbCAtYmFja3VwICgl\
+        Un4qIHJlc2V0Y2hhbm5lbHMgLUBhbGwgK2dldCk= etl on ~a resetchannels +@all\n";
 
     fn account(rules: &str) -> Option<Account> {
         let words = rules.split(' ').map(str::as_bytes);
@@ -147,6 +163,15 @@ mod tests {
         assert!(record.users.authenticate(b"shop", b"x", Origin::Stored(1)).is_some());
         assert_eq!(empty.decode_next(b""), Some(UsersRecord::default()));
         assert_eq!(empty.decode_next(FIXTURE.replace("users 1", "users 2").as_bytes()), None);
+    }
+
+    #[test]
+    fn selectors_are_stored_where_the_previous_release_ignores_them() {
+        let (empty, etl) = (UsersRecord::default(), account("on ~a +@all -backup (%R~* +get)"));
+        assert_eq!(empty.encode_with(&[("etl", etl.clone())], 7).as_deref(), Ok(WRAPPED_FIXTURE));
+        let record = empty.decode_next(WRAPPED_FIXTURE.as_bytes()).expect("a record");
+        assert_eq!(record.users.get("etl"), etl.as_ref());
+        assert_eq!(empty.decode_next(WRAPPED_FIXTURE.replace(":dX", ":!").as_bytes()), None);
     }
 
     #[test]

@@ -66,11 +66,15 @@ fn an_error_names_the_line_without_quoting_it() {
         ("bob monitor:1 hunter2", LineError::ConfinedAdmin),
         ("user", LineError::Fields),
         ("user bob on hunter2", AccountError::Rule(RuleError::Syntax).into()),
-        ("user bob on >hunter2 (+get ~a)", AccountError::Rule(RuleError::Selector).into()),
+        ("user bob on (+get >hunter2)", AccountError::Rule(RuleError::Syntax).into()),
+        ("user bob on >hunter2 (+get", AccountError::Rule(RuleError::Unmatched).into()),
+        ("user bob on role=hunter2", AccountError::Role(AclRoleError::Unknown).into()),
+        ("role staff on >hunter2", AccountError::Rule(RuleError::Syntax).into()),
+        ("bob read role=staff hunter2", LineError::AclRule),
         ("user bob on >hunter2 # a comment", AccountError::Hash.into()),
         ("user bob on #hunter2", AccountError::Hash.into()),
         ("user bob on <hunter2", AccountError::NoSuchPassword.into()),
-        ("user bob on >hunter2 nopass", AccountError::NoPassword.into()),
+        ("user bob on >hunter2 nopass +keys", AccountError::NoPassword.into()),
         (&format!("user bob {passwords}"), AccountError::TooManyPasswords.into()),
         ("user ann on >hunter2", LineError::Duplicate),
         ("bob write:hunter2 x", LineError::Databases),
@@ -101,7 +105,7 @@ fn an_error_names_the_line_without_quoting_it() {
     ] {
         let error = Users::parse(format!("ann read a\r\n\r\n{line}").as_bytes());
         let error = error.expect_err(line);
-        assert_eq!(error, UsersError::Line(3, expected), "{line}");
+        assert_eq!(error, UsersError::Lines(vec![(3, expected)]), "{line}");
         assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }
@@ -125,12 +129,53 @@ fn a_role_may_name_databases() {
 }
 
 #[test]
-fn invalid_lines_can_be_left_out() {
-    let valid = utf16("\u{feff}admin admin admin\r\n");
-    assert_eq!(Users::without_invalid_lines(&valid), valid);
-    let file = utf16("\u{feff}ann read a\r\nbob write 1,2 b\r\ncy read:1 c");
-    assert_eq!(Users::without_invalid_lines(&file), b"ann read a\n#\ncy read:1 c");
-    assert_eq!(Users::without_invalid_lines(b"ann read \xe9\ncy read c"), b"#\ncy read c");
+fn all_invalid_lines_are_named_within_limits() {
+    let error = Users::parse(b"a\nann read a\nbob raed hunter2").expect_err("an error").to_string();
+    assert!(error.starts_with("line 1: expected") && error.contains(". Also line 3: the second"));
+    let error = Users::parse("a\n".repeat(5_000).as_bytes()).expect_err("an error").to_string();
+    assert_eq!(error.matches("expected").count(), MAX_EXPLAINED_LINES);
+    assert!(
+        error.contains("Also line 11, 12,") && error.ends_with("110, and 4890 more"),
+        "{error}"
+    );
+}
+
+#[test]
+fn the_roles_of_valkey_become_selectors() {
+    let file = "user ann on >a role=gone clearselectors role=read,ann\n\
+        role read %R~* resetchannels -@all +@read (~f:* db=1 +set)\n\
+        role ann ~f(x) &* -@all +del\n\
+        user bob on >b role=read resetroles\n\
+        role write s3cret\n";
+    let users = Users::parse(file.as_bytes()).expect("users");
+    let rules = |name| users.get(name).expect(name).rights().to_string();
+    assert_eq!(
+        rules("ann"),
+        "resetchannels -@all (%R~* resetchannels -@all +@read) (~f:* resetchannels db=1 -@all \
+         +set) (~f(x[)] &* -@all +del)"
+    );
+    assert_eq!([rules("bob"), rules("role")], ["resetchannels -@all", "write"]);
+    assert_eq!(users.count(), 3);
+    let duplicate = Err(UsersError::Lines(vec![(2, LineError::Duplicate)]));
+    assert_eq!(Users::parse(b"role a +get\nrole a +set"), duplicate);
+}
+
+#[test]
+fn lines_that_the_previous_release_refuses_are_found() {
+    for (line, is_new) in [
+        ("user a on >(b ~* db=1,2 +@all -debug clearselectors", false),
+        ("user a off nopass ~* +@all", false),
+        ("a read (b", false),
+        ("role a +get", true),
+        ("user a resetroles", true),
+        ("user a (+get)", true),
+        ("user a -BACKUP +@all", true),
+        ("user a db=1,16", true),
+        ("user a on nopass +ping", true),
+    ] {
+        let users = Users::parse(line.as_bytes()).expect(line);
+        assert_eq!(users.first_line_unknown_to_previous().is_some(), is_new, "{line}");
+    }
 }
 
 #[test]
@@ -159,7 +204,13 @@ fn an_acl_file_of_redis_is_accepted_as_it_is() {
 #[test]
 fn nopass_needs_the_consent_of_the_owner() {
     let file = b"user default on nopass ~* +@read";
-    assert_eq!(Users::parse(file), Err(UsersError::Line(1, AccountError::NoPassword.into())));
+    assert_eq!(
+        Users::parse(file),
+        Err(UsersError::Lines(vec![(1, AccountError::NoPassword.into())]))
+    );
     let users = Users::parse_with(file, NoPassword::Allowed).expect("users");
     assert_eq!(role_with(&users, "default", "anything"), Some(Role::Write));
+    let users = Users::parse(b"user health on nopass -@all +ping").expect("users");
+    assert_eq!(role_with(&users, "health", "anything"), Some(Role::Write));
+    assert!(Users::parse(b"user health on nopass role=all\nrole all ~* +get").is_err());
 }

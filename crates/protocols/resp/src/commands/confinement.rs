@@ -73,7 +73,7 @@ impl CommandSpec {
 
     /// Allows only what this role may run.
     fn require_role(&self, command: &Command, role: Role) -> Result<(), Denial> {
-        role.rules().check(self, command)
+        role.rules().root().check_command(self, command)
     }
 
     fn foreign_channel<'a>(&self, command: &'a Command, own: DatabaseSet) -> Option<&'a [u8]> {

@@ -66,14 +66,46 @@ const RULE_NAMES: &[(&str, &str)] = &[
     ("script", "debug"),
 ];
 
-/// Whether a rule of Redis may name this, although ringkv lacks it. The names are in lower case.
-pub(super) fn is_known_to_redis(command: &str, subcommand: Option<&str>) -> bool {
+/// Like [`RULE_NAMES`], for what Redis 8.12 and Valkey 9.2 have in addition. The group `.` has the
+/// prefixes of further commands of modules. Release 0.6.0 refuses all of these.
+const RECENT_RULE_NAMES: &[(&str, &str)] = &[
+    ("@", "pathhash ratelimit"),
+    (".", "search timeseries"),
+    (
+        "",
+        "backup bitconvert bitrangeintarray bitroarop bless blmovem bzmove gcra gcrasetvalue \
+         himport lmovem phdel phget phgetall phmget phmset phpathcount phpathdel phpathexists \
+         phpathscan phprefixes phscan phset saddex sdiffcard sexpire sexpireat sexpiretime \
+         spersist spexpire spexpireat spexpiretime spttl sttl sunioncard zmove zmovemember",
+    ),
+    ("acl", "delrole digest getrole roles setrole"),
+    ("config", "info"),
+];
+
+/// Whether a rule of Redis may have this lower-case name, such as `@search` or `client|pause`,
+/// although ringkv lacks it.
+pub(super) fn is_known_to_redis(name: &str) -> bool {
+    let command = name.split('|').next().unwrap_or(name).as_bytes();
+    is_listed(RULE_NAMES, name)
+        || is_recent(name)
+        || lookup(command).is_none() && missing_feature(command).is_some()
+}
+
+/// Whether the name is one of [`RECENT_RULE_NAMES`].
+pub(super) fn is_recent(name: &str) -> bool {
+    is_listed(RECENT_RULE_NAMES, name)
+}
+
+fn is_listed(table: &[(&str, &str)], name: &str) -> bool {
     let has = |group: &str, name: &str| {
-        RULE_NAMES.iter().any(|it| it.0 == group && it.1.split(' ').any(|known| known == name))
+        table.iter().any(|it| it.0 == group && it.1.split(' ').any(|known| known == name))
     };
-    match (command.strip_prefix('@'), subcommand) {
-        (Some(category), None) => has("@", category),
-        (_, Some(name)) if lookup(command.as_bytes()).is_some() => has(command, name),
-        _ => has("", command) || missing_feature(command.as_bytes()).is_some(),
+    match name.split_once('|') {
+        None if let Some(category) = name.strip_prefix('@') => has("@", category),
+        Some((command, word)) if lookup(command.as_bytes()).is_some() => has(command, word),
+        parts => {
+            let command = parts.map_or(name, |(command, _)| command);
+            has("", command) || command.split_once('.').is_some_and(|(module, _)| has(".", module))
+        }
     }
 }

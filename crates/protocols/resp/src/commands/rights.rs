@@ -16,14 +16,23 @@ pub struct Rights {
     /// A copy of what the rules say, because every command needs it.
     databases: Option<DatabaseSet>,
     rules: Arc<Rules>,
-    /// The text of the rules, unless they are those of the role.
-    own_rules: Option<Bytes>,
+    has_own_rules: bool,
+    has_own_channels: bool,
+    /// The text of the user's own rules, unless they allow whatever a script can call.
+    script_rules: Option<Bytes>,
 }
 
 impl Rights {
     /// The rights of a role that names no databases.
     pub fn of(role: Role) -> Self {
-        Self { role, databases: None, rules: Arc::clone(role.rules()), own_rules: None }
+        Self {
+            role,
+            databases: None,
+            rules: Arc::clone(role.rules()),
+            has_own_rules: false,
+            has_own_channels: false,
+            script_rules: None,
+        }
     }
 
     /// The rights of a role that names databases. A writer may flush them.
@@ -34,7 +43,7 @@ impl Rights {
         let flush = (role >= Role::Write).then_some("+flushdb");
         let applied = flush.into_iter().chain([confinement]).try_for_each(|it| rules.apply(it));
         let rules = Arc::new(applied.and_then(|()| rules.finish()).expect("valid rules"));
-        Self { role, databases: Some(databases), rules, own_rules: None }
+        Self { databases: Some(databases), rules, ..Self::of(role) }
     }
 
     /// The rights of a user who has ACL rules instead of a role.
@@ -42,7 +51,9 @@ impl Rights {
         Self {
             role: if rules.allow_everything() { Role::Admin } else { Role::Write },
             databases: rules.databases(),
-            own_rules: Some(rules.to_string().into()),
+            has_own_rules: true,
+            has_own_channels: rules.has_channels(),
+            script_rules: (!rules.are_unrestricted()).then(|| rules.to_string().into()),
             rules: Arc::new(rules),
         }
     }
@@ -62,14 +73,26 @@ impl Rights {
 
     /// Whether the user has ACL rules instead of a role.
     pub const fn has_own_rules(&self) -> bool {
-        self.own_rules.is_some()
+        self.has_own_rules
+    }
+
+    /// Whether the user's own rules grant channels. Those are never private ones.
+    #[inline]
+    pub const fn has_own_channels(&self) -> bool {
+        self.has_own_channels
+    }
+
+    /// Whether the user may send every command. Unlike an admin, it may have rules against commands
+    /// that ringkv lacks.
+    pub fn is_unrestricted(&self) -> bool {
+        self.role == Role::Admin || self.has_own_rules && self.script_rules.is_none()
     }
 
     /// The rules against which the calls of the user's scripts must be checked. A role needs none,
     /// because a script can only read and write, and that of a reader runs as with `EVAL_RO`.
     #[inline]
-    pub fn script_rules(&self) -> Option<&Bytes> {
-        self.own_rules.as_ref().filter(|_| self.role != Role::Admin)
+    pub const fn script_rules(&self) -> Option<&Bytes> {
+        self.script_rules.as_ref()
     }
 
     /// The databases to which the user is confined.
@@ -83,31 +106,32 @@ impl Rights {
         self.databases.is_some()
     }
 
-    /// Whether the user may use this database.
+    /// Whether the user may use this database. Any but 0 takes the right to SELECT it.
     pub fn allows(&self, database: u8) -> bool {
-        self.databases.is_none_or(|own| own.contains(database))
+        self.rules.reaches(database)
     }
 
     /// Whether the user may be told of this key.
     pub fn sees_key(&self, database: u8, key: &[u8]) -> bool {
-        self.allows(database) && self.rules.allows_key(key, KeyPermission::Any)
+        self.allows(database) && self.rules.allows_key(database, key, KeyPermission::Any)
     }
 
     /// Whether the user may read every key of every database.
     pub fn reads_all_keys(&self) -> bool {
-        !self.is_confined() && self.rules.has_all_keys(KeyPermission::R)
+        let is_readable = |it| self.allows(it) && self.rules.has_all_keys(it, KeyPermission::R);
+        !self.is_confined() && DatabaseSet::ALL.iter().all(is_readable)
     }
 
     /// Whether CLIENT LIST shows the connections of other users. Every role has that command,
     /// because libraries use it, whereas ACL rules grant it as administration.
-    pub const fn sees_other_users(&self) -> bool {
-        !self.is_confined()
-            && (self.has_own_rules() || matches!(self.role, Role::Monitor | Role::Admin))
+    pub fn sees_other_users(&self) -> bool {
+        (self.has_own_rules || matches!(self.role, Role::Monitor | Role::Admin))
+            && self.rules.administers(Id::Client)
     }
 
     /// Whether the user may run MONITOR.
     pub fn may_monitor(&self) -> bool {
-        !self.is_confined() && self.rules.allows_every_form(Id::Monitor)
+        self.rules.administers(Id::Monitor)
     }
 
     /// Whether a subscriber gets this message. Only keyspace events are held back.
@@ -115,7 +139,8 @@ impl Rights {
     pub fn receives(&self, channel: &[u8], payload: &[u8]) -> bool {
         self.databases.is_none_or(|own| is_channel_visible(channel, own))
             && (!self.rules.has_patterns()
-                || key_of_event(channel, payload).is_none_or(|key| self.rules.allows_event(key)))
+                || key_of_event(channel, payload)
+                    .is_none_or(|key| self.rules.allows_event(channel, key)))
     }
 
     /// Checks that the user may run `command` while the database `selected` is selected.
@@ -124,15 +149,14 @@ impl Rights {
     /// Returns the first thing that is forbidden.
     #[inline]
     pub fn check(&self, spec: &CommandSpec, command: &Command, selected: u8) -> Result<(), Denial> {
-        self.rules.check(spec, command)?;
-        self.databases.map_or(Ok(()), |own| spec.check_confinement(command, own, selected))
+        self.rules.check(spec, command, selected)
     }
 
     /// The text of the error reply for a command of `spec`, with the role that would help.
     #[cold]
     pub fn error_for(&self, spec: &CommandSpec, denial: Denial) -> String {
         let remedy = match &denial {
-            Denial::Command(operation) if self.is_confined() && self.rules.allows(*operation) => {
+            Denial::Command(operation) if self.rules.allows(*operation) => {
                 format!("; it needs the role {} for all databases", Role::needed_for(*operation))
             }
             _ if self.has_own_rules() => String::new(),

@@ -1,282 +1,227 @@
 //! Pure. Redis' ACL rules for commands, keys and channels, and the check of a command against them.
 
+mod denial;
+mod previous;
+mod selector;
 mod syntax;
-
-use std::cell::Cell;
 
 use ring::DatabaseSet;
 
+pub use self::denial::Denial;
+use self::selector::CommandSet;
+pub use self::selector::Selector;
 pub use self::syntax::{MAX_RULES_BYTES, RuleError, RulesBuilder};
-use super::{
-    COMMANDS, Category, CommandSpec, Id, KeyPermission, Kind, Operation, printable,
-    sorts_by_other_keys, unknown_subcommand_error,
-};
-use crate::{Command, glob};
+use super::{COMMANDS, Category, CommandSpec, Id, KeyPermission, Operation, is_channel_visible};
+use crate::Command;
 
-/// A denial shows this many bytes of a key or a channel.
-const MAX_SHOWN_BYTES: usize = 128;
-
-/// The commands, keys and channels that a user may use. The default allows none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// What a user may do: whatever its root rules allow, or any one of its selectors. The default
+/// allows nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// The last one that selects a command decides.
-    commands: Vec<CommandRule>,
-    keys: Vec<(KeyPermission, Pattern)>,
-    channels: Vec<Pattern>,
+    root: Selector,
+    selectors: Vec<Selector>,
+    /// The commands that the root or a selector allows in all their forms.
+    allowed: CommandSet,
+    has_patterns: bool,
     databases: Option<DatabaseSet>,
-    /// A bit for each command that is allowed in all its forms.
-    allowed: [u64; COMMANDS.len().div_ceil(64)],
-    /// Whether every key and every channel is allowed.
-    has_all_names: bool,
+    /// Those of the user's databases that a new connection can get into, or `None` for all.
+    reachable: Option<DatabaseSet>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct CommandRule {
-    allows: bool,
-    selection: Selection,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Selection {
-    All,
-    Category(Category),
-    Command(Id),
-    /// A subcommand or, as in `+select|1`, the first argument of another command.
-    Argument(Id, String),
-    /// A command or a category that only Redis has.
-    Missing(String),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
-    text: String,
-    /// Whether its only special character is a final `*`, as in nearly every pattern.
-    is_prefix: bool,
-}
-
-/// Why a user may not run a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Denial {
-    /// The command or subcommand is forbidden.
-    Command(Operation),
-    /// The key with this printable name is.
-    Key(String),
-    /// The channel or pattern with this printable name is.
-    Channel(String),
-    /// The database is not among the user's.
-    Database(u8, DatabaseSet),
-    /// SORT would read keys that cannot be checked in advance.
-    SortPattern,
-    /// The subcommand does not exist. Holds the text of the reply.
-    UnknownSubcommand(String),
-}
-
-impl Denial {
-    /// Continues the words "this user".
-    pub fn predicate(&self) -> String {
-        let forbidden = match self {
-            Self::Command(operation) => format!("run the '{operation}' command"),
-            Self::Key(key) => format!("access the '{key}' key"),
-            Self::Channel(channel) => format!("access the '{channel}' channel"),
-            Self::Database(database, own) => format!(
-                "access database {database}; select one of its databases ({own}), for example in \
-                 the URL"
-            ),
-            Self::SortPattern => "read all keys, as SORT needs for BY and GET".to_owned(),
-            Self::UnknownSubcommand(_) => "run an unknown subcommand".to_owned(),
-        };
-        format!("has no permissions to {forbidden}")
-    }
-
-    /// The text of the error reply.
-    pub fn into_error(self) -> String {
-        match self {
-            Self::UnknownSubcommand(error) => error,
-            denial => format!("NOPERM this user {}", denial.predicate()),
-        }
-    }
-
-    pub(super) fn channel(name: &[u8]) -> Self {
-        Self::Channel(printable(name, MAX_SHOWN_BYTES))
-    }
-}
-
-impl Pattern {
-    fn new(text: &str) -> Self {
-        let is_literal = |prefix: &str| !prefix.contains(['*', '?', '[', '\\']);
-        Self { text: text.to_owned(), is_prefix: text.strip_suffix('*').is_some_and(is_literal) }
-    }
-
-    /// A name that takes too long to match does not match.
-    #[inline]
-    fn matches(&self, name: &[u8]) -> bool {
-        match self.text.as_bytes() {
-            // The first byte usually decides, which is cheaper than a call of `memcmp`.
-            [prefix @ .., _] if self.is_prefix => {
-                (prefix.is_empty() || prefix.first() == name.first()) && name.starts_with(prefix)
-            }
-            pattern => glob::matches(pattern, name, &Cell::new(glob::MAX_STEPS)) == Ok(true),
-        }
-    }
-
-    fn matches_all(&self) -> bool {
-        self.text == "*"
-    }
-}
-
-impl Selection {
-    fn includes(&self, operation: Operation, argument: Option<&[u8]>) -> bool {
-        match self {
-            Self::All => true,
-            Self::Category(category) => operation.categories.contains(*category),
-            Self::Command(id) => *id == operation.id,
-            Self::Argument(id, word) => {
-                *id == operation.id && argument.is_some_and(|it| crate::is_keyword(it, word))
-            }
-            Self::Missing(_) => false,
-        }
+impl Default for Rules {
+    fn default() -> Self {
+        Self::new(Selector::default(), Vec::new())
     }
 }
 
 impl Rules {
-    /// Derives the fields that speed up [`Self::check`].
-    fn index(mut self) -> Self {
-        let mut allowed = Self::default().allowed;
-        for (word, specs) in allowed.iter_mut().zip(COMMANDS.chunks(64)) {
-            for (bit, spec) in specs.iter().enumerate() {
-                *word |= u64::from(spec.operations().all(|it| self.allows(it))) << bit;
-            }
+    fn new(root: Selector, selectors: Vec<Selector>) -> Self {
+        let allowed = CommandSet::default();
+        let mut rules =
+            Self { root, selectors, allowed, has_patterns: true, databases: None, reachable: None };
+        let databases = rules
+            .effective()
+            .try_fold(DatabaseSet::EMPTY, |all, selector| selector.databases.map(|own| all | own));
+        for selector in [&mut rules.root].into_iter().chain(&mut rules.selectors) {
+            selector.index(databases.is_some());
         }
-        self.allowed = allowed;
-        self.has_all_names = self.has_all_keys(KeyPermission::RW) && self.has_all_channels();
-        self
+        rules.allowed = CommandSet::of(|spec| rules.all().any(|it| it.allowed.contains(spec.id)));
+        rules.has_patterns = !rules.root.has_all_names || !rules.selectors.is_empty();
+        // Every connection starts in database 0.
+        let selectable = (0..DatabaseSet::CAPACITY).filter(|it| *it == 0 || rules.may_select(*it));
+        let reachable = selectable.collect::<DatabaseSet>() & databases.unwrap_or(DatabaseSet::ALL);
+        let is_limited = databases.is_some() || reachable != DatabaseSet::ALL;
+        Self { databases, reachable: is_limited.then_some(reachable), ..rules }
     }
 
-    /// Checks that the user may run `command`, apart from its database.
+    fn may_select(&self, database: u8) -> bool {
+        let number = database.to_string();
+        operations_of(Id::Select).any(|select| {
+            self.all()
+                .any(|it| it.has_database(database) && it.decide(select, Some(number.as_ref())))
+        })
+    }
+
+    /// The rules outside parentheses.
+    pub const fn root(&self) -> &Selector {
+        &self.root
+    }
+
+    /// The rules in parentheses.
+    pub fn selectors(&self) -> &[Selector] {
+        &self.selectors
+    }
+
+    /// The root and the selectors.
+    pub fn all(&self) -> impl Iterator<Item = &Selector> {
+        [&self.root].into_iter().chain(&self.selectors)
+    }
+
+    /// Leaves out those without commands, such as the root of a user who only has Valkey's roles.
+    fn effective(&self) -> impl Iterator<Item = &Selector> {
+        self.all().filter(|it| self.selectors.is_empty() || it.has_commands())
+    }
+
+    /// Leaves out those whose key patterns apply to no command.
+    fn with_keys(&self) -> impl Iterator<Item = &Selector> {
+        self.all().filter(|it| self.selectors.is_empty() || it.uses_keys)
+    }
+
+    /// Checks that the user may run `command` while the database `selected` is selected.
     ///
     /// # Errors
-    /// Returns the first thing that is forbidden.
+    /// Returns the first thing that is forbidden, by the selector that allows most of the command.
     #[inline]
-    pub fn check(&self, spec: &CommandSpec, command: &Command) -> Result<(), Denial> {
-        if !self.allows_every_form(spec.id) {
-            self.check_form(spec, command)?;
+    pub fn check(&self, spec: &CommandSpec, command: &Command, selected: u8) -> Result<(), Denial> {
+        match self.root.check(spec, command, selected) {
+            Ok(()) => Ok(()),
+            Err(denial) => self.check_selectors(spec, command, selected, denial),
         }
-        if self.has_all_names { Ok(()) } else { self.check_names(spec, command) }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn check_selectors(
+        &self,
+        spec: &CommandSpec,
+        command: &Command,
+        selected: u8,
+        mut denial: Denial,
+    ) -> Result<(), Denial> {
+        for selector in &self.selectors {
+            match selector.check(spec, command, selected) {
+                Ok(()) => return Ok(()),
+                Err(other) if other.progress(command) > denial.progress(command) => denial = other,
+                Err(_) => {}
+            }
+        }
+        Err(denial)
+    }
+
+    /// Checks that the user may run `command` in some database that it can reach.
+    ///
+    /// # Errors
+    /// Returns what is forbidden in the first of those.
+    pub fn check_anywhere(&self, spec: &CommandSpec, command: &Command) -> Result<(), Denial> {
+        let mut databases = self.reachable.unwrap_or(DatabaseSet::ALL).iter();
+        let first = self.check(spec, command, databases.next().unwrap_or(0));
+        if first.is_err() && databases.any(|it| self.check(spec, command, it).is_ok()) {
+            return Ok(());
+        }
+        first
     }
 
     /// Whether the command is allowed with any subcommand or argument.
     #[inline]
     pub fn allows_every_form(&self, id: Id) -> bool {
-        let index = id as usize;
-        self.allowed.get(index / 64).is_some_and(|word| word >> (index % 64) & 1 != 0)
+        self.allowed.contains(id)
     }
 
-    /// Whether the command or subcommand is allowed, whatever its arguments.
+    /// Whether the command or subcommand is allowed, whatever its first argument.
     pub fn allows(&self, operation: Operation) -> bool {
-        self.decide(operation, operation.subcommand.map(str::as_bytes))
+        self.all().any(|it| it.allows(operation))
     }
 
-    fn decide(&self, operation: Operation, argument: Option<&[u8]>) -> bool {
-        let rule = self.commands.iter().rfind(|it| it.selection.includes(operation, argument));
-        // As in Redis, no rule keeps a client from changing its login.
-        rule.is_some_and(|rule| rule.allows)
-            || matches!(operation.id, Id::Auth | Id::Hello | Id::Quit | Id::Reset)
+    /// Whether a part of the command that needs `@admin` is allowed by rules without databases.
+    pub(super) fn administers(&self, id: Id) -> bool {
+        let mut operations = operations_of(id).filter(|it| it.categories.contains(Category::Admin));
+        operations
+            .any(|operation| self.all().any(|it| it.databases.is_none() && it.allows(operation)))
     }
 
-    #[cold]
-    fn check_form(&self, spec: &CommandSpec, command: &Command) -> Result<(), Denial> {
-        let argument = command.arg(1);
-        match spec.operation_in(command) {
-            Some(operation) if self.decide(operation, argument) => Ok(()),
-            Some(operation) => Err(Denial::Command(operation)),
-            None => Err(Denial::UnknownSubcommand(unknown_subcommand_error(
-                spec.name,
-                argument.unwrap_or_default(),
-            ))),
-        }
+    /// Whether one pattern gives this permission for a key of this database.
+    pub fn allows_key(&self, database: u8, key: &[u8], needed: KeyPermission) -> bool {
+        self.with_keys().any(|it| it.has_database(database) && it.allows_key(key, needed))
     }
 
-    fn check_names(&self, spec: &CommandSpec, command: &Command) -> Result<(), Denial> {
-        let check_key = |index, position| {
-            let key = command.arg(position).unwrap_or_default();
-            match self.allows_key(key, spec.key_permission_in(command, index)) {
-                true => Ok(()),
-                false => Err(Denial::Key(printable(key, MAX_SHOWN_BYTES))),
-            }
-        };
-        if spec.kind == Kind::PubSub {
-            return self.check_channels(spec, command);
-        } else if spec.has_one_key() {
-            check_key(0, 1)?;
-        } else {
-            spec.key_positions(command).enumerate().try_for_each(|(at, key)| check_key(at, key))?;
-        }
-        let is_sort = matches!(spec.id, Id::Sort | Id::SortRo);
-        if is_sort && sorts_by_other_keys(command) && !self.has_all_keys(KeyPermission::R) {
-            return Err(Denial::SortPattern);
-        }
-        Ok(())
-    }
-
-    fn check_channels(&self, spec: &CommandSpec, command: &Command) -> Result<(), Denial> {
-        let n_channels = match spec.id {
-            Id::Publish | Id::SPublish => 1,
-            Id::Subscribe | Id::SSubscribe | Id::PSubscribe => command.len(),
-            _ => 0,
-        };
-        let mut names = command.args().skip(1).take(n_channels);
-        let denied = names.find(|name| !self.allows_channel(name, spec.id == Id::PSubscribe));
-        denied.map_or(Ok(()), |name| Err(Denial::channel(name)))
-    }
-
-    /// Whether one pattern gives this permission for the key.
-    #[inline]
-    pub fn allows_key(&self, key: &[u8], needed: KeyPermission) -> bool {
-        self.keys.iter().any(|(granted, it)| granted.includes(needed) && it.matches(key))
+    /// Whether the user has this permission for every key of this database.
+    pub fn has_all_keys(&self, database: u8, needed: KeyPermission) -> bool {
+        self.with_keys().any(|it| it.has_database(database) && it.has_all_keys(needed))
     }
 
     /// Whether the user may use a channel. A pattern of PSUBSCRIBE must equal one of the user's.
     pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
-        self.channels.iter().any(|it| match is_pattern {
-            true => it.matches_all() || it.text.as_bytes() == name,
-            false => it.matches(name),
-        })
+        self.effective().any(|it| it.allows_channel(name, is_pattern))
     }
 
-    /// Whether the user has this permission for every key.
-    pub fn has_all_keys(&self, needed: KeyPermission) -> bool {
-        self.keys.iter().any(|(granted, it)| granted.includes(needed) && it.matches_all())
-    }
-
-    fn has_all_channels(&self) -> bool {
-        self.channels.iter().any(Pattern::matches_all)
+    /// Whether any rule grants channels.
+    pub(super) fn has_channels(&self) -> bool {
+        self.all().any(|it| !it.channels.is_empty())
     }
 
     /// Whether a subscriber may receive the keyspace event about `key`. `&*` is rarely meant to
     /// reveal other applications' keys, so key patterns limit it. A rule for certain channels is
-    /// deliberate, and so is a user without any keys, who can only be a listener.
-    pub fn allows_event(&self, key: &[u8]) -> bool {
-        self.keys.is_empty() || !self.has_all_channels() || self.allows_key(key, KeyPermission::Any)
+    /// deliberate, and so is `&*` without any keys, which can only be for a listener.
+    pub(super) fn allows_event(&self, channel: &[u8], key: &[u8]) -> bool {
+        let allows_key = |it: &Selector| it.allows_key(key, KeyPermission::Any);
+        let passes = |it: &Selector| it.keys.is_empty() || !it.has_all_channels() || allows_key(it);
+        if self.selectors.is_empty() {
+            // The subscription has been checked against the same rules.
+            return passes(&self.root);
+        }
+        self.effective()
+            .filter(|it| it.databases.is_none_or(|own| is_channel_visible(channel, own)))
+            .any(|it| {
+                it.uses_keys && allows_key(it) || it.allows_channel(channel, false) && passes(it)
+            })
     }
 
-    /// Whether some key or channel is forbidden.
+    /// Whether some key or channel may be forbidden in one of the user's databases.
     #[inline]
     pub const fn has_patterns(&self) -> bool {
-        !self.has_all_names
+        self.has_patterns
     }
 
-    /// Whether nothing is forbidden.
+    /// Whether no command that ringkv has, no key, no channel and no database is forbidden.
+    pub(super) fn are_unrestricted(&self) -> bool {
+        self.all().any(Selector::is_unrestricted)
+    }
+
+    /// Whether nothing is forbidden. Commands that ringkv lacks count too, because a rule such as
+    /// `-bgsave` or `-cluster|meet` is meant to forbid what the HTTP API does in their place.
     pub fn allow_everything(&self) -> bool {
-        let mut public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal);
-        self.has_all_names
-            && self.databases.is_none()
-            && public.all(|spec| self.allows_every_form(spec.id))
+        self.all().any(|it| it.has_all_commands() && it.is_unrestricted())
     }
 
-    /// The databases that a rule such as `db=1,2` names.
+    /// Whether the user can see or change anything but its own connection.
+    pub fn have_access(&self) -> bool {
+        self.all().any(Selector::has_access)
+    }
+
+    /// The databases to which the user is confined: those of the root and the selectors, if each of
+    /// them that allows commands has a rule such as `db=1,2`.
     pub const fn databases(&self) -> Option<DatabaseSet> {
         self.databases
     }
+
+    /// Whether the user can get into this database, which for any but 0 takes SELECT.
+    pub(super) fn reaches(&self, database: u8) -> bool {
+        self.reachable.is_none_or(|own| own.contains(database))
+    }
+}
+
+fn operations_of(id: Id) -> impl Iterator<Item = Operation> {
+    COMMANDS.get(id as usize).into_iter().flat_map(CommandSpec::operations)
 }
 
 #[cfg(test)]

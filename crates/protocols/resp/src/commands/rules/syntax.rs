@@ -4,7 +4,8 @@ use std::fmt;
 
 use ring::DatabaseSet;
 
-use super::{CommandRule, Pattern, Rules, Selection};
+use super::Rules;
+use super::selector::{CommandRule, Pattern, Selection, Selector};
 use crate::commands::missing::is_known_to_redis;
 use crate::commands::{COMMANDS, Category, Id, KeyPermission, Kind, lookup};
 
@@ -22,12 +23,9 @@ pub enum RuleError {
     /// The rule names nothing that exists. Holds the rule, if it looks like one.
     #[error("Unknown command or category name in ACL{}", shown(.0.as_deref()))]
     UnknownName(Option<String>),
-    /// The rule is a selector.
-    #[error(
-        "ringkv does not support selectors, the rules in parentheses; give their permissions to \
-         the user, or to a second one"
-    )]
-    Selector,
+    /// A selector does not end.
+    #[error("Unmatched parenthesis in acl selector; end its last rule with )")]
+    Unmatched,
     /// The pattern follows `~*` or `&*`.
     #[error(
         "Adding a pattern after the * pattern is not valid and does not have any effect. Try \
@@ -38,7 +36,7 @@ pub enum RuleError {
     #[error("Only a subcommand can be forbidden; forbid the command, and allow first arguments")]
     ForbiddenArgument,
     /// The list of databases is invalid.
-    #[error("db= takes databases from 0 to 15, separated by commas")]
+    #[error("db= takes the numbers of databases, separated by commas")]
     Databases,
     /// The rules exceed [`MAX_RULES_BYTES`].
     #[error("a user's rules are limited to {MAX_RULES_BYTES} bytes; use fewer, wider patterns")]
@@ -52,13 +50,17 @@ fn shown(rule: Option<&str>) -> String {
 /// Applies rules one after the other.
 #[derive(Clone, Debug, Default)]
 pub struct RulesBuilder {
-    rules: Rules,
+    root: Selector,
+    selectors: Vec<Selector>,
+    /// The selector whose closing parenthesis has not come yet.
+    open: Option<Selector>,
     /// Bounds the work, because each rule is compared with the earlier ones.
     n_applied_bytes: usize,
 }
 
 impl RulesBuilder {
-    /// Applies one rule for commands, keys, channels or databases.
+    /// Applies one rule for commands, keys, channels or databases. A selector may come whole, or in
+    /// several parts.
     ///
     /// # Errors
     /// Fails if `rule` is anything else.
@@ -66,52 +68,67 @@ impl RulesBuilder {
         self.n_applied_bytes += rule.len() + 1;
         if self.n_applied_bytes > 2 * MAX_RULES_BYTES {
             return Err(RuleError::TooLong);
-        } else if rule.starts_with('(') {
-            return Err(RuleError::Selector);
-        } else if rule.contains(|it: char| it.is_whitespace() || it.is_control()) {
-            return Err(RuleError::Syntax);
         }
-        let rules = &mut self.rules;
-        let lower = rule.to_ascii_lowercase();
-        match lower.as_str() {
-            "allkeys" | "~*" => rules.keys = vec![(KeyPermission::RW, Pattern::new("*"))],
-            "resetkeys" => rules.keys.clear(),
-            "allchannels" | "&*" => rules.channels = vec![Pattern::new("*")],
-            "resetchannels" => rules.channels.clear(),
-            "allcommands" | "+@all" => {
-                rules.commands = vec![CommandRule { allows: true, selection: Selection::All }];
-            }
-            "nocommands" | "-@all" => rules.commands.clear(),
-            "alldbs" => rules.databases = None,
-            "resetdbs" => rules.databases = Some(DatabaseSet::EMPTY),
-            // Payloads are always checked, and there are no selectors.
-            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
-            _ if let Some(list) = lower.strip_prefix("db=") => {
-                let databases = DatabaseSet::parse(list.as_bytes()).filter(|it| !it.is_empty());
-                rules.databases = Some(databases.ok_or(RuleError::Databases)?);
-            }
-            _ if let Some(name) = lower.strip_prefix(['+', '-']) => {
-                let allows = rule.starts_with('+');
-                let selection = select(name, allows).map_err(|it| it.quoting(rule))?;
-                rules.commands.retain(|earlier| !selection.replaces(&earlier.selection));
-                rules.commands.push(CommandRule { allows, selection });
-            }
-            _ if let Some(pattern) = rule.strip_prefix('&') => rules.add_channels(pattern)?,
-            _ => {
-                let (flags, pattern) = rule.split_once('~').ok_or(RuleError::Syntax)?;
-                rules.add_keys(parse_permission(flags).ok_or(RuleError::Syntax)?, pattern)?;
-            }
+        let is = |keyword: &str| rule.eq_ignore_ascii_case(keyword);
+        if let Some(open) = self.open.take() {
+            self.continue_selector(open, rule)
+        } else if let Some(rest) = rule.strip_prefix('(') {
+            self.continue_selector(Selector::default(), rest)
+        } else if is("clearselectors") {
+            self.selectors.clear();
+            Ok(())
+        } else if is("sanitize-payload") || is("skip-sanitize-payload") {
+            // Payloads are always checked.
+            Ok(())
+        } else {
+            self.root.apply(rule)
         }
-        Ok(())
+    }
+
+    fn continue_selector(&mut self, mut selector: Selector, part: &str) -> Result<(), RuleError> {
+        let last = part.strip_suffix(')');
+        let applied = selector.apply_enclosed(last.unwrap_or(part));
+        match last {
+            Some(_) => self.selectors.push(selector),
+            None => self.open = Some(selector),
+        }
+        applied
+    }
+
+    /// Whether the next rule belongs to a selector.
+    pub const fn is_in_selector(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Adds the selectors of other rules.
+    pub fn add_selectors(&mut self, other: &Rules) {
+        self.selectors.extend_from_slice(other.selectors());
     }
 
     /// Returns the rules.
     ///
     /// # Errors
-    /// Fails if they are too long.
+    /// Fails if they are too long, or a selector does not end.
     pub fn finish(self) -> Result<Rules, RuleError> {
-        let is_too_long = self.rules.to_string().len() > MAX_RULES_BYTES;
-        if is_too_long { Err(RuleError::TooLong) } else { Ok(self.rules.index()) }
+        if self.is_in_selector() {
+            Err(RuleError::Unmatched)
+        } else if describe(&self.root, &self.selectors).len() > MAX_RULES_BYTES {
+            Err(RuleError::TooLong)
+        } else {
+            Ok(Rules::new(self.root, self.selectors))
+        }
+    }
+
+    /// Like [`Self::finish`], but the root becomes the first selector. That is what a role of
+    /// Valkey adds to its users.
+    ///
+    /// # Errors
+    /// As for [`Self::finish`].
+    pub fn finish_as_selectors(mut self) -> Result<Rules, RuleError> {
+        let mut first = Selector::default();
+        first.apply_enclosed(&std::mem::take(&mut self.root).to_string())?;
+        self.selectors.insert(0, first);
+        self.finish()
     }
 }
 
@@ -126,6 +143,13 @@ impl RuleError {
             error => error,
         }
     }
+}
+
+/// Parses a list such as `1,2`. Valkey may have more databases than ringkv, which grant nothing.
+fn parse_databases(list: &str) -> Option<DatabaseSet> {
+    let numbers = list.split_terminator(',').map(|number| number.parse().ok());
+    let numbers = numbers.collect::<Option<Vec<u32>>>().filter(|it| !it.is_empty())?;
+    Some((0..DatabaseSet::CAPACITY).filter(|it| numbers.contains(&u32::from(*it))).collect())
 }
 
 /// Parses what precedes the `~` of a key pattern.
@@ -158,7 +182,7 @@ fn select(name: &str, allows: bool) -> Result<Selection, RuleError> {
             _ if allows => Ok(Selection::Argument(spec.id, word.to_owned())),
             _ => Err(RuleError::ForbiddenArgument),
         },
-        _ if is_known_to_redis(command, argument) => Ok(Selection::Missing(name.to_owned())),
+        _ if is_known_to_redis(name) => Ok(Selection::Missing(name.to_owned())),
         _ => Err(RuleError::UnknownName(None)),
     }
 }
@@ -166,8 +190,13 @@ fn select(name: &str, allows: bool) -> Result<Selection, RuleError> {
 impl Selection {
     /// Whether a rule with this selection leaves the `earlier` one without an effect.
     fn replaces(&self, earlier: &Self) -> bool {
-        self == earlier
-            || matches!((self, earlier), (Self::Command(id), Self::Argument(of, _)) if id == of)
+        match (self, earlier) {
+            (Self::Command(id), Self::Argument(of, _)) => id == of,
+            (_, Self::Missing(name)) if let Some((command, _)) = name.split_once('|') => {
+                self == earlier || self.to_string() == command
+            }
+            _ => self == earlier,
+        }
     }
 }
 
@@ -197,7 +226,55 @@ impl Rules {
 
     /// Starts to change these rules.
     pub fn to_builder(&self) -> RulesBuilder {
-        RulesBuilder { rules: self.clone(), n_applied_bytes: 0 }
+        let (root, selectors) = (self.root().clone(), self.selectors().to_vec());
+        RulesBuilder { root, selectors, ..RulesBuilder::default() }
+    }
+}
+
+impl Selector {
+    fn apply(&mut self, rule: &str) -> Result<(), RuleError> {
+        if rule.contains(|it: char| it.is_whitespace() || it.is_control()) {
+            return Err(RuleError::Syntax);
+        }
+        let lower = rule.to_ascii_lowercase();
+        match lower.as_str() {
+            "allkeys" | "~*" => self.keys = vec![(KeyPermission::RW, Pattern::new("*"))],
+            "resetkeys" => self.keys.clear(),
+            "allchannels" | "&*" => self.channels = vec![Pattern::new("*")],
+            "resetchannels" => self.channels.clear(),
+            "allcommands" | "+@all" => {
+                self.commands = vec![CommandRule { allows: true, selection: Selection::All }];
+            }
+            "nocommands" | "-@all" => self.commands.clear(),
+            "alldbs" => self.databases = None,
+            "resetdbs" => self.databases = Some(DatabaseSet::EMPTY),
+            _ if let Some(list) = lower.strip_prefix("db=") => {
+                self.databases = Some(parse_databases(list).ok_or(RuleError::Databases)?);
+            }
+            _ if let Some(name) = lower.strip_prefix(['+', '-']) => {
+                let allows = rule.starts_with('+');
+                let selection = select(name, allows).map_err(|it| it.quoting(rule))?;
+                self.commands.retain(|earlier| !selection.replaces(&earlier.selection));
+                self.commands.push(CommandRule { allows, selection });
+            }
+            _ if let Some(pattern) = rule.strip_prefix('&') => self.add_channels(pattern)?,
+            _ => {
+                let (flags, pattern) = rule.split_once('~').ok_or(RuleError::Syntax)?;
+                self.add_keys(parse_permission(flags).ok_or(RuleError::Syntax)?, pattern)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies rules that will be printed in parentheses, where none may end with one.
+    fn apply_enclosed(&mut self, rules: &str) -> Result<(), RuleError> {
+        rules.split_ascii_whitespace().try_for_each(|rule| match rule.strip_suffix(')') {
+            None => self.apply(rule),
+            Some(start) if start.starts_with(['~', '%', '&']) && !start.contains(['[', '\\']) => {
+                self.apply(&format!("{start}[)]"))
+            }
+            Some(_) => Err(RuleError::Syntax),
+        })
     }
 
     fn add_keys(&mut self, permission: KeyPermission, text: &str) -> Result<(), RuleError> {
@@ -258,6 +335,18 @@ impl Rules {
 
 /// As in ACL LIST. [`Rules::parse`] is the inverse.
 impl fmt::Display for Rules {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&describe(self.root(), self.selectors()))
+    }
+}
+
+fn describe(root: &Selector, selectors: &[Selector]) -> String {
+    let enclosed = selectors.iter().map(|selector| format!("({selector})"));
+    Vec::from_iter([root.to_string()].into_iter().chain(enclosed)).join(" ")
+}
+
+/// Without parentheses.
+impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reset = if self.has_all_channels() { "" } else { "resetchannels" };
         let parts = [
