@@ -115,8 +115,12 @@ impl Thread {
     /// The databases to which a client is confined, and whether it has private channels.
     #[inline]
     pub(crate) fn databases_of(&self, session: &Session) -> Option<OwnDatabases> {
-        let set = session.rights().databases()?;
-        Some(OwnDatabases { set, has_private_channels: self.config.options.private_channels })
+        let rights = session.rights();
+        let set = rights.databases()?;
+        // A channel that a rule grants is the shared one.
+        let has_private_channels =
+            self.config.options.private_channels && !rights.has_own_channels();
+        Some(OwnDatabases { set, has_private_channels })
     }
 
     /// The current time on the [`StallClock`], which measures all timeouts of this thread.

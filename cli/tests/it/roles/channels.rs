@@ -138,3 +138,23 @@ fn a_subscriber_is_disconnected_when_its_namespace_changes() {
     cluster.client_in("shop", 3).check(&[("PUBLISH news moved", ":1")]);
     blog.expect(["[message news moved]"]);
 }
+
+#[test]
+fn a_channel_that_a_rule_grants_is_the_shared_one() {
+    let users = "user orders on >pw-orders ~* &news db=3 +@all\n\
+        user mailer on >pw-mailer ~* &* db=3,4 +@all\n";
+    let cluster = Cluster::with_users(&format!("{USERS}{CONFINED_USER}{users}"), 2, OPTIONS);
+    let [mut mailer, mut writer, _private] =
+        ["mailer", "write", "shop"].map(|user| subscriber(&cluster, user, "subscribe", "news"));
+    let mut orders = cluster.client_in("orders", 3);
+    for line in ["PUBLISH news paid".to_owned(), format!("EVAL {SCRIPT} 16 {KEYS} paid")] {
+        assert_eq!(orders.call(&line), "2", "{line}");
+        assert_eq!([mailer.reply(), writer.reply()], ["[message news paid]"; 2]);
+    }
+
+    let mut admin = cluster.client_in("admin", 0);
+    admin.check(&[("CONFIG SET notify-keyspace-events EA", "+OK")]);
+    let mut listener = subscriber(&cluster, "mailer", "psubscribe", "__keyevent@*");
+    admin.check(&[("SET foreign x", "+OK"), ("SELECT 4", "+OK"), ("SET own x", "+OK")]);
+    assert_eq!(listener.reply(), "[pmessage __keyevent@* __keyevent@4__:set own]");
+}
