@@ -385,7 +385,7 @@ impl Metrics {
             ("table_complete", "Whether every range has an owner", table.is_complete().into()),
             (
                 "users_reload_failed",
-                "1 while the users file is unusable and the previous users stay in use",
+                "1 while the users file is unreadable or has invalid lines",
                 has_users_reload_failed.into(),
             ),
         ] {

@@ -45,7 +45,8 @@ Examples:
   ringkv status --url https://kv.example.org:5000 --ca-file ca.crt --user ops --password-file pw
   ringkv status --json | jq '.servers[].keys'
 
-The exit code is 0 whenever there is a status to show. Scripts should use `ringkv health`.";
+The exit code is 0 whenever there is a status to show, unless the router cannot apply its users
+file. For other problems, scripts should use `ringkv health`.";
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let (response, text) = block_on(async {
@@ -58,6 +59,11 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
         response.router.as_ref().and_then(|router| humanize::write_pause(&router.write_pause));
     let pauses = pauses.map_or_else(String::new, |pauses| pauses + "\n");
     Terminal::print_document(args.json, &response.json, |_| format!("{text}{pauses}"));
+    if response.problems.iter().flatten().any(shard_api::health::Problem::is_about_users_file) {
+        return Err(Failure::other(
+            "the users file is not fully applied; correct the lines that the router's log names",
+        ));
+    }
     Ok(())
 }
 

@@ -38,18 +38,20 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         ["clients", "internal"].into_iter().filter_map(|scope| expiry(facts, scope)).collect();
     let cluster = facts.kubernetes.as_ref();
     let logs = cluster.and_then(|it| facts.kubectl(&format!("logs deployment/{}-router", it.name)));
-    let failed_reload = |what: &str| {
-        let summary =
-            format!("The router cannot load its {what}, and is using the previous version.");
+    let failed_reload = |summary: &str| {
         let remedy = "Fix the error that the router's log describes. Do not restart the router \
                       until then, because it may fail to start.";
         Problem::new(Kind::ReloadFailed, summary, remedy).with_command(logs.clone())
     };
     if facts.credentials.has_tls_reload_failed {
-        problems.push(failed_reload("TLS configuration").with_topic("tls-alerts"));
+        let summary =
+            "The router cannot load its TLS configuration, and is using the previous version.";
+        problems.push(failed_reload(summary).with_topic("tls-alerts"));
     }
     if facts.credentials.has_users_reload_failed {
-        problems.push(failed_reload("users file"));
+        let summary = "The users file is invalid or unreadable, so some users may still have their \
+                       previous passwords and rights.";
+        problems.push(failed_reload(summary).with_topic(Problem::USERS_FILE_TOPIC));
     }
     if facts.credentials.are_users_missing {
         let summary = "The users file is empty, so its users cannot log in.";

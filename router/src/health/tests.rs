@@ -275,7 +275,8 @@ fn the_routers_own_problems_need_no_coordinator() {
     let expected = [
         "The coordinator is not responding.",
         "The router cannot load its TLS configuration, and is using the previous version.",
-        "The router cannot load its users file, and is using the previous version.",
+        "The users file is invalid or unreadable, so some users may still have their previous \
+         passwords and rights.",
     ];
     assert_eq!(case.summaries(), expected);
 }

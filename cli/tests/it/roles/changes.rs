@@ -142,3 +142,25 @@ fn lowering_a_role_ends_a_blocked_pop() {
     assert!(reply.starts_with("-NOPERM"), "{reply}");
     admin.check(&[("RPUSH jobs job", ":1"), ("LLEN jobs", ":1")]);
 }
+
+#[test]
+fn a_mistake_in_one_line_keeps_only_its_own_user_as_it_was() {
+    let cluster = Cluster::start("--password-file password");
+    let [mut removed, mut mistyped, mut demoted] = Role::WITH_KEYS.map(|role| cluster.client(role));
+    let status = || {
+        let url = format!("http://127.0.0.1:{}", cluster.local.http);
+        let mut status = crate::command(&format!("status --url {url} --password-file password"));
+        status.current_dir(cluster.dir.path()).output().expect("runs").status.code()
+    };
+    assert_eq!(status(), Some(0));
+
+    cluster.write("users", "write raed pw-write\nadmin read pw-admin\nuser new on +@raed\n");
+    removed.expect_closed();
+    until("the admin is a reader", || demoted.call("SET k v").starts_with("-NOPERM"));
+    mistyped.check(&[("SET k v", "+OK")]);
+    until("both lines are logged", || cluster.local.output().contains("Also line 3: Unknown"));
+    until("the status fails", || status() == Some(1));
+
+    cluster.write("users", "write read pw-write\n");
+    until("the status succeeds", || status() == Some(0));
+}

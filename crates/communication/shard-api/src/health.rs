@@ -200,6 +200,9 @@ impl Kind {
 }
 
 impl Problem {
+    /// The [topic](Self::topic) of a users file that is invalid or unreadable.
+    pub const USERS_FILE_TOPIC: &str = "the-users-file-is-invalid";
+
     /// Creates a problem that is reported at once. Both texts consist of full sentences.
     pub fn new(kind: Kind, summary: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
@@ -223,6 +226,12 @@ impl Problem {
     #[must_use]
     pub fn with_topic(self, topic: &str) -> Self {
         Self { topic: Some(topic.to_owned()), ..self }
+    }
+
+    /// Whether a router has not applied its users file, so that an edit may not have taken away
+    /// the access that it was meant to.
+    pub fn is_about_users_file(&self) -> bool {
+        self.topic.as_deref() == Some(Self::USERS_FILE_TOPIC)
     }
 
     /// Sets [`Self::grace`].
