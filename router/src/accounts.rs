@@ -165,8 +165,8 @@ impl Accounts {
 
     fn compare(&self, attempt: Attempt<'_>) -> PasswordCheck {
         match self.compare_as(attempt.name, attempt.password) {
-            // Without a password of its own, `default` would turn every failure into a success.
-            PasswordCheck::Incorrect if attempt.ignores_name && !self.has_anonymous_user() => {
+            // Such a `default` would turn every failure into a success.
+            PasswordCheck::Incorrect if attempt.ignores_name && !self.is_default_for_probes() => {
                 self.compare_as(DEFAULT_USER.as_bytes(), attempt.password)
             }
             outcome => outcome,
@@ -222,6 +222,12 @@ impl Accounts {
     /// Whether anyone can act as this user.
     pub(crate) fn needs_no_password(&self, name: &str) -> bool {
         self.directory().get(name).is_some_and(Account::needs_no_password)
+    }
+
+    /// Whether `default` needs no password because it has no access. HTTP has nothing for it.
+    pub(crate) fn is_default_for_probes(&self) -> bool {
+        let is_harmless = |it: &Account| it.needs_no_password() && !it.gives_anyone_access();
+        self.directory().get(DEFAULT_USER).is_some_and(is_harmless)
     }
 
     fn has_anonymous_user(&self) -> bool {

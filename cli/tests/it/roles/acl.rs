@@ -189,7 +189,9 @@ fn nopass_works_only_if_the_owner_has_opted_out_of_logins() {
 
 #[test]
 fn a_user_for_health_checks_needs_no_password() {
-    let cluster = start("user health on nopass -@all +ping\n", "");
+    let cluster = start("user health on nopass -@all +ping\nuser default on nopass +ping\n", "");
+    Client::connect(cluster.local.resp).check(&[("PING", "+PONG"), ("GET shop:1", NO_COMMAND)]);
+    assert_eq!(request(cluster.local.http, &basic("shop:wrong"), "GET /status", "").0, 401);
     let mut probe = cluster.log_in("health anything").expect("a login");
     probe.check(&[("PING", "+PONG"), ("DBSIZE", NO_COMMAND)]);
     assert_eq!(request(cluster.local.http, &basic("health:x"), "GET /status", "").0, 403);

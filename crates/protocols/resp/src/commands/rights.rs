@@ -111,11 +111,6 @@ impl Rights {
         self.rules.reaches(database)
     }
 
-    /// Whether the user may be told of this key.
-    pub fn sees_key(&self, database: u8, key: &[u8]) -> bool {
-        self.allows(database) && self.rules.allows_key(database, key, KeyPermission::Any)
-    }
-
     /// Whether the user may read every key of every database.
     pub fn reads_all_keys(&self) -> bool {
         let is_readable = |it| self.allows(it) && self.rules.has_all_keys(it, KeyPermission::R);

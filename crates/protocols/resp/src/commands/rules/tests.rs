@@ -183,7 +183,8 @@ fn a_database_takes_the_right_to_select_it() {
         ("~* +ping (~* db=1 +@all) (~other db=2 +@all)", 0b10, false),
     ] {
         let (rights, get) = (rights(rules), Command::new(&["GET", "k"]));
-        let seen = DatabaseSet::ALL.iter().filter(|it| rights.sees_key(*it, b"k"));
+        let has_key = |it: &u8| rights.rules().allows_key(*it, b"k", KeyPermission::Any);
+        let seen = DatabaseSet::ALL.iter().filter(|it| rights.allows(*it)).filter(has_key);
         assert_eq!(seen.collect::<DatabaseSet>().bits(), databases, "{rules}");
         assert_eq!(rights.reads_all_keys(), reads_all, "{rules}");
         let anywhere = rights.rules().check_anywhere(lookup(b"get").expect("GET"), &get);
