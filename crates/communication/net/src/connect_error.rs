@@ -149,6 +149,12 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
 
 /// Rewords a rustls error of the accepting side for the log.
 pub(crate) fn explain_accepting(error: io::Error) -> io::Error {
+    // A client withholds a certificate whose key the server has not offered to verify.
+    const NO_CERTIFICATE: &str = "the client sent no certificate; give it one, with an RSA, \
+        P-256, P-384 or Ed25519 key, because a client cannot present others, such as P-521";
+    if matches!(inner(&error), Some(Error::NoCertificatesPresented)) {
+        return io::Error::new(error.kind(), NO_CERTIFICATE);
+    }
     match inner(&error).and_then(Cause::of_handshake) {
         Some(cause) => io::Error::new(error.kind(), format!("the client's certificate {cause}")),
         None => error,
@@ -162,6 +168,12 @@ fn inner<E: std::error::Error + 'static>(error: &io::Error) -> Option<&E> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_client_certificate_may_have_an_unsupported_key() {
+        let error = io::Error::new(ErrorKind::InvalidData, Error::NoCertificatesPresented);
+        assert!(explain_accepting(error).to_string().contains("P-521"));
+    }
 
     #[test]
     fn a_tls_failure_keeps_its_type_inside_an_io_error() {

@@ -4,9 +4,11 @@ use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use webpki::EndEntityCert;
-use yasna::models::{GeneralizedTime, UTCTime};
-use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTCTIME};
-use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag};
+use yasna::models::{GeneralizedTime, TaggedDerValue, UTCTime};
+use yasna::tags::{
+    TAG_BMPSTRING, TAG_GENERALIZEDTIME, TAG_TELETEXSTRING, TAG_UNIVERSALSTRING, TAG_UTCTIME,
+};
+use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, PCBit, Tag};
 
 use crate::der::is_well_formed;
 use crate::error::{Cause, Error};
@@ -106,7 +108,25 @@ pub fn common_name(der: &[u8]) -> Option<String> {
     })
     .ok()?;
     let [name] = names.as_slice() else { return None };
-    name.as_str().map(str::to_owned)
+    directory_string(name)
+}
+
+/// Decodes any form of a DirectoryString (RFC 5280, section 4.1.2.4), or an IA5String.
+fn directory_string(text: &TaggedDerValue) -> Option<String> {
+    let bytes = (text.pcbit() == PCBit::Primitive).then(|| text.value())?;
+    match text.tag() {
+        // Like OpenSSL, take this for Latin-1.
+        TAG_TELETEXSTRING => Some(bytes.iter().copied().map(char::from).collect()),
+        TAG_BMPSTRING => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            units.iter().map(|unit| char::from_u32(u16::from_be_bytes(*unit).into())).collect()
+        }
+        TAG_UNIVERSALSTRING => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()
+        }
+        _ => text.as_str().map(str::to_owned),
+    }
 }
 
 /// Reads a TBSCertificate (RFC 5280, section 4.1).
@@ -194,4 +214,29 @@ pub(crate) fn issuing_ca<'a>(
     cas.iter()
         .filter(|ca| chain.iter().any(|link| link.issuer == ca.subject || link == *ca))
         .max_by_key(|ca| ca.validity.not_after)
+}
+
+#[cfg(test)]
+mod tests {
+    use yasna::tags::{TAG_INTEGER, TAG_PRINTABLESTRING, TAG_UTF8STRING};
+
+    use super::*;
+
+    #[test]
+    fn every_form_of_a_name_is_decoded() {
+        for (tag, bytes, expected) in [
+            (TAG_UTF8STRING, "a_é".as_bytes(), Some("a_é")),
+            (TAG_PRINTABLESTRING, b"a-b", Some("a-b")),
+            (TAG_TELETEXSTRING, b"a_\xe9", Some("a_é")),
+            (TAG_BMPSTRING, b"\0a\x20\xac", Some("a€")),
+            (TAG_UNIVERSALSTRING, b"\0\0\0a\0\0\x20\xac", Some("a€")),
+            (TAG_BMPSTRING, b"\0a\0", None),
+            (TAG_BMPSTRING, b"\0a\xd8\0", None),
+            (TAG_UNIVERSALSTRING, b"\xff\0\0a", None),
+            (TAG_INTEGER, b"a", None),
+        ] {
+            let text = TaggedDerValue::from_tag_and_bytes(tag, bytes.to_vec());
+            assert_eq!(directory_string(&text).as_deref(), expected, "{tag:?} {bytes:?}");
+        }
+    }
 }

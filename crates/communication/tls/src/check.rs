@@ -81,7 +81,7 @@ fn check_usage(
         Err(
             webpki::Error::UnsupportedSignatureAlgorithmContext(_)
             | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_),
-        ) => Err(Cause::Unusable("its issuer signs with an unsupported algorithm".to_owned())),
+        ) => Err(Cause::UnsupportedSignature),
         Err(error) => Err(Cause::Unusable(error.to_string())),
     }
 }

@@ -96,6 +96,11 @@ pub enum Cause {
          certificate in ca.crt"
     )]
     CaAsLeaf,
+    #[error(
+        "has an unsupported signature, such as ECDSA with SHA-512 or from a P-521 key; have it \
+         signed with SHA-256 or SHA-384, by a CA with an RSA, P-256, P-384 or Ed25519 key"
+    )]
+    UnsupportedSignature,
     #[error("cannot be used ({0}); reissue it")]
     Unusable(String),
     #[error("is not a CA that ringkv generated; remove it to have a new one generated")]
@@ -111,11 +116,18 @@ pub enum Cause {
 impl Cause {
     /// Why a handshake refused the peer's certificate, where rustls has no readable message.
     pub fn of_handshake(error: &rustls::Error) -> Option<Self> {
-        let rustls::Error::InvalidCertificate(CertificateError::Other(other)) = error else {
-            return None;
-        };
-        matches!(other.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
-            .then_some(Self::Version1)
+        let rustls::Error::InvalidCertificate(error) = error else { return None };
+        match error {
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Some(Self::UnsupportedSignature)
+            }
+            CertificateError::Other(other) => {
+                matches!(other.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
+                    .then_some(Self::Version1)
+            }
+            _ => None,
+        }
     }
 
     pub(crate) const fn in_file(self, file: &'static str) -> Error {

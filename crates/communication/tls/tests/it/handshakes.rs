@@ -7,9 +7,9 @@ use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{CipherSuite, ClientConfig, HandshakeKind, ProtocolVersion, RootCertStore};
-use tls::{Authority, Files, Scope, Settings, client_config};
+use tls::{Authority, Cause, Files, Scope, Settings, client_config};
 
-use crate::{CLUSTER, authority, days, files, handshake, issued};
+use crate::{CLUSTER, Openssl, authority, days, files, handshake, issued};
 
 /// A client that trusts `server`'s CA and presents `own`.
 fn presenting(own: Option<&Files>, server: &Files) -> Arc<ClientConfig> {
@@ -68,6 +68,19 @@ fn only_a_client_ca_makes_client_certificates_mandatory() {
     for caller in [None, Some(&own), Some(&issued(&callers, "app", days(-2, -1)))] {
         assert!(handshake(presenting(caller, &own), "localhost", &server).is_err());
     }
+}
+
+#[test]
+fn an_unsupported_signature_on_a_client_certificate_is_named() {
+    let Some(openssl) = Openssl::find() else { return };
+    openssl.root("ca");
+    let mut caller = openssl.sign("app", "ca", "extendedKeyUsage=clientAuth");
+    let sign = "x509 -req -in app.csr -CA ca.crt -CAkey ca.key -set_serial 2 -extfile extensions";
+    caller.certificate = openssl.run(&format!("{sign} -sha512")).into();
+    let own = issued(&authority(), "localhost", days(-1, 1));
+    let server = settings(&Files { client_ca: caller.ca.clone(), ..own.clone() }, Scope::Clients);
+    let error = handshake(presenting(Some(&caller), &own), "localhost", &server).unwrap_err();
+    assert_eq!(Cause::of_handshake(&error), Some(Cause::UnsupportedSignature));
 }
 
 #[test]
