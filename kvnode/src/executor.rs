@@ -35,7 +35,7 @@ use handoff::{ClusterId, Shard};
 use resp::Command;
 use resp::redis::ScriptCache;
 use ring::RangeSet;
-use router_protocol::execution::ExecutionTime;
+use router_protocol::execution::Execution;
 use runner::{DISK_FULL, Scripts};
 use shard_api::ShardView;
 use shell::clock::since_boot;
@@ -333,10 +333,10 @@ impl Executor {
         self.access.password.is_some()
     }
 
-    /// Takes the execution time of the last command, if its router should learn it.
+    /// Takes what the router of the last command should learn besides its reply.
     #[inline]
-    pub(crate) const fn take_execution_time(&mut self) -> Option<ExecutionTime> {
-        self.stopwatch.report.take()
+    pub(crate) const fn take_execution(&mut self) -> Option<Execution> {
+        self.stopwatch.execution.take()
     }
 
     /// Restores the scripts at these positions. Returns false if one is missing, or if the request

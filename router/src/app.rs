@@ -164,6 +164,7 @@ pub(crate) fn assemble(mut config: Config, threads: Threads) -> anyhow::Result<C
             new_scripts,
             drain,
             busy_polls: false,
+            standby: (threads == Threads::Shared).then(|| config.threads - 1),
         });
     }
     let readiness = Readiness::new(leaving);

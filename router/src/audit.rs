@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use resp::commands::printable;
 use resp::redis::{DEFAULT_USER, Session};
+pub(crate) use router_protocol::script_report::Reason;
+use router_protocol::script_report::{RefusedCalls, ScriptReport};
 use shard_api::Users;
 use shell::clock::{Clock as _, SystemClock};
 use tokio::sync::Notify;
@@ -24,7 +26,7 @@ pub(crate) use self::queue::Class;
 use self::queue::Queue;
 use self::recent::Recent;
 pub(crate) use self::recent::RecentEntry;
-pub(crate) use self::refusals::{Reason, Refusal, Refusals};
+pub(crate) use self::refusals::{Refusal, Refusals};
 
 /// How often the sums of repeated entries are checked for being due.
 const SUM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,6 +36,10 @@ const MAX_CLIENT_NAME_BYTES: usize = 128;
 pub(crate) const UNKNOWN_USER: &str = "(unknown)";
 /// The outcome of an action that has succeeded.
 pub(crate) const SUCCEEDED: &str = "ok";
+/// The outcome of a command whose transaction has not run, without an error to say so.
+pub(crate) const ABORTED: &str = "aborted";
+/// The outcome of an action that may or may not have taken effect.
+pub(crate) const UNKNOWN: &str = "unknown";
 
 /// Who has done something, and from where.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +49,8 @@ pub(crate) struct Caller {
     /// The name that the client has given itself, or its `User-Agent`.
     pub(crate) name: String,
     pub(crate) protocol: &'static str,
+    /// If a script has acted for the client, its digest or the name of its function.
+    pub(crate) script: String,
 }
 
 /// One line of the log. It never holds a value or a password.
@@ -50,7 +58,7 @@ pub(crate) struct Caller {
 pub(crate) struct Entry {
     pub(crate) caller: Caller,
     pub(crate) action: Action,
-    /// [`SUCCEEDED`], the code of an error reply, an HTTP status, or `unknown`.
+    /// [`SUCCEEDED`], [`ABORTED`], [`UNKNOWN`], the code of an error reply, or an HTTP status.
     pub(crate) outcome: String,
     /// How many occurrences the line stands for.
     pub(crate) count: u64,
@@ -78,12 +86,7 @@ pub(crate) struct Pending {
 impl Caller {
     /// A client whose user is not known yet.
     pub(crate) fn new(protocol: &'static str, address: String, name: &[u8]) -> Self {
-        Self {
-            user: String::new(),
-            address,
-            name: printable(name, MAX_CLIENT_NAME_BYTES),
-            protocol,
-        }
+        Self { address, name: printable(name, MAX_CLIENT_NAME_BYTES), protocol, ..Self::default() }
     }
 
     pub(crate) fn of(session: &Session) -> Self {
@@ -104,6 +107,11 @@ impl Pending {
     }
 
     pub(crate) fn finish(mut self, outcome: &str) {
+        self.assume(outcome);
+    }
+
+    /// Sets the outcome that is logged if the action is never finished.
+    pub(crate) fn assume(&mut self, outcome: &str) {
         if let Some(entry) = &mut self.entry {
             outcome.clone_into(&mut entry.outcome);
         }
@@ -122,26 +130,71 @@ impl Drop for Pending {
 
 impl Audit {
     pub(crate) fn start(self: &Arc<Self>, caller: Caller, action: Action, class: Class) -> Pending {
-        let entry = Entry { caller, action, outcome: "unknown".to_owned(), count: 1 };
+        let entry = Entry { caller, action, outcome: UNKNOWN.to_owned(), count: 1 };
         Pending { audit: Arc::clone(self), entry: Some(entry), class }
     }
 
     /// Records a refused login or request, also for ACL LOG.
     pub(crate) fn refuse(self: &Arc<Self>, caller: Caller, action: Action, refusal: Refusal) {
-        let outcome = if refusal.reason == Reason::Auth { "WRONGPASS" } else { "NOPERM" };
-        self.refusals.lock().record(&caller.user, refusal);
-        self.start(caller, action, Class::Repeated).finish(outcome);
+        self.record_refusals(caller, action, refusal, 1);
     }
 
-    /// Records a failed login. `user` is `None` if the name is nobody's.
+    fn record_refusals(
+        self: &Arc<Self>,
+        caller: Caller,
+        action: Action,
+        refusal: Refusal,
+        count: u64,
+    ) {
+        let outcome = if refusal.reason == Reason::Auth { "WRONGPASS" } else { "NOPERM" };
+        self.refusals.lock().record(&caller.user, refusal, count);
+        let entry = Entry { caller, action, outcome: outcome.to_owned(), count };
+        drop(Pending { audit: Arc::clone(self), entry: Some(entry), class: Class::Repeated });
+    }
+
+    /// Records the refusals and the writes of a request's scripts. `outcome` is that of the writes,
+    /// and `client_info` the client's line in CLIENT LIST.
+    pub(crate) fn record_scripts(
+        self: &Arc<Self>,
+        caller: &Caller,
+        client_info: &str,
+        report: ScriptReport,
+        outcome: &str,
+    ) {
+        let now_ms = SystemClock::new().unix_ms();
+        for RefusedCalls { call, reason, object, count } in report.refusals {
+            let shown = if reason == Reason::Command { String::new() } else { object.clone() };
+            let database = (!call.command.is_empty()).then_some(call.database);
+            let name = if database.is_some() { call.command } else { "(other calls)".to_owned() };
+            let client_info = client_info.to_owned();
+            self.record_refusals(
+                Caller { script: call.script, ..caller.clone() },
+                Action { name, object: shown, database },
+                Refusal { reason, context: "lua", object, client_info, now_ms },
+                count,
+            );
+        }
+        for written in &report.writes {
+            let caller = Caller { script: written.call.script.clone(), ..caller.clone() };
+            self.start(caller, Action::of_script(written), Class::Ordinary).finish(outcome);
+        }
+        self.dropped.inc_by(report.n_omitted_writes);
+    }
+
+    /// Records a failed login with a password. `user` is `None` if the name is nobody's.
     pub(crate) fn refuse_login(self: &Arc<Self>, caller: Caller, user: Option<&str>, now_ms: u64) {
         let caller = Caller { user: user.unwrap_or(UNKNOWN_USER).to_owned(), ..caller };
-        let client_info =
-            format!("addr={} name={} user={DEFAULT_USER}", caller.address, caller.name);
-        let object = "AUTH".to_owned();
-        let refusal =
-            Refusal { reason: Reason::Auth, context: "toplevel", object, client_info, now_ms };
+        let refusal = login_refusal(&caller, "AUTH", now_ms);
         self.refuse(caller, Action::named(Action::LOGIN), refusal);
+    }
+
+    /// Records a certificate that has not logged in the user whom it names. A CA has signed that
+    /// name, so it is no misplaced password.
+    pub(crate) fn refuse_certificate(self: &Arc<Self>, caller: Caller, name: &str, reason: &str) {
+        let caller = Caller { user: printable(name.as_bytes(), MAX_CLIENT_NAME_BYTES), ..caller };
+        let refusal = login_refusal(&caller, "certificate", SystemClock::new().unix_ms());
+        let action = Action { object: reason.to_owned(), ..Action::named(Action::LOGIN) };
+        self.refuse(caller, action, refusal);
     }
 
     /// Records each user whom a reload of the users file has added, changed or removed.
@@ -189,6 +242,13 @@ impl Audit {
     }
 }
 
+/// The entry of ACL LOG for a failed login by this means.
+fn login_refusal(caller: &Caller, means: &str, now_ms: u64) -> Refusal {
+    let client_info = format!("addr={} name={} user={DEFAULT_USER}", caller.address, caller.name);
+    let object = means.to_owned();
+    Refusal { reason: Reason::Auth, context: "toplevel", object, client_info, now_ms }
+}
+
 /// The logger quotes and escapes each text, so that none can forge a field or a line.
 fn write(Entry { caller, action, outcome, count }: &Entry) {
     fn given(text: &str) -> Option<&str> {
@@ -197,13 +257,17 @@ fn write(Entry { caller, action, outcome, count }: &Entry) {
     let (client, user, protocol) = (given(&caller.address), given(&caller.user), caller.protocol);
     let (client_name, count) = (given(&caller.name), Some(*count).filter(|count| *count > 1));
     let (database, object, outcome) = (action.database, given(&action.object), outcome.as_str());
-    let action = action.name.as_str();
+    let (action, script) = (action.name.as_str(), given(&caller.script));
     if action == Action::LOGIN && outcome != SUCCEEDED {
-        tracing::warn!(target: "audit", client, user, protocol, client_name, count, "login failed");
+        tracing::warn!(
+            target: "audit",
+            client, user, protocol, client_name, reason = object, count,
+            "login failed"
+        );
     } else {
         tracing::info!(
             target: "audit",
-            client, user, protocol, client_name, database, action, object, outcome, count,
+            client, user, protocol, client_name, database, action, object, outcome, script, count,
             "audit"
         );
     }

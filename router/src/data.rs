@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use self::admission::Admission;
 use self::client::SubmittedPipeline;
+use self::inbox::InboxServer;
 pub(crate) use self::listeners::Listeners;
 use self::load_meter::LoadMeter;
 use self::stall_clock::TICK_INTERVAL;
@@ -49,6 +50,7 @@ mod script_store;
 mod settings;
 mod stall_clock;
 mod standalone;
+mod standby;
 pub(crate) mod thread;
 mod transactions;
 mod upstream;
@@ -81,12 +83,15 @@ pub(crate) struct DataThread {
     pub(crate) drain: DrainToken,
     /// Enables busy polling ([`busy_poll`]). Requires a dedicated thread and a real clock.
     pub(crate) busy_polls: bool,
+    /// The number of the [`standby`] worker, if the others share their threads with shards.
+    pub(crate) standby: Option<usize>,
 }
 
 impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
-        let Self { thread, listeners, tables, requests, new_scripts, drain, busy_polls } = self;
+        let Self { thread, listeners, tables, requests, new_scripts, drain, busy_polls, standby } =
+            self;
         let worker = Worker::new(
             thread,
             rename::spawn,
@@ -96,7 +101,9 @@ impl DataThread {
         );
         let table_task = spawn_local(follow_tables(tables.clone(), Rc::clone(&worker)));
         let inbox = worker.thread.take_inbox().context("the worker has no inbox")?;
-        let inbox_task = spawn_local(inbox::serve(inbox, tables.clone(), Rc::clone(&worker)));
+        let inbox = InboxServer::new(inbox, tables.clone(), &worker);
+        standby.into_iter().for_each(|standby| standby::start(&worker, &inbox, standby));
+        let inbox_task = spawn_local(inbox.serve());
         let background_task = new_scripts.map(|new| {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
             let transactions = Rc::clone(&worker.transactions).recover_all();

@@ -275,11 +275,6 @@ impl Peers {
         }
     }
 
-    /// Whether this router has given the ID to a connection, which may have closed since.
-    pub(crate) fn has_issued(&self, client: u64) -> bool {
-        self.mailbox_of(client).is_some()
-    }
-
     /// The mailbox of the worker that has issued this ID, if one of this router has.
     fn mailbox_of(&self, client: u64) -> Option<&Mailbox> {
         let offset = client.checked_sub(self.id)?;

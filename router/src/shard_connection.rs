@@ -178,6 +178,7 @@ impl ShardConnection {
             max_reply_bytes: Some(config.reply_bytes_max() / 32 * 31),
             numbers_replies: true,
             term: connection.highest_term.get(),
+            audited_keys: Some(config.options.audit_keys.as_bytes()),
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use resp::redis::PasswordCheck;
+use resp::redis::{PasswordCheck, User};
 use runner::Supervisor;
 use shell::clock::{Clock as _, SystemClock};
 use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
+use tokio::sync::Notify;
 
 use crate::Config;
 use crate::accounts::{Accounts, Attempt};
@@ -23,6 +24,14 @@ use crate::peers::mail::Mail;
 use crate::settings::Settings;
 use crate::terms::Terms;
 use crate::user_clients::UserClients;
+
+/// The clients that stalled workers have killed, and about which the standby worker must still tell
+/// the shards.
+#[derive(Default)]
+pub(crate) struct CancelledClients {
+    pub(crate) clients: Mutex<Vec<u64>>,
+    pub(crate) has_clients: Notify,
+}
 
 /// What exists once in a router, however many data threads it has.
 pub(crate) struct RouterState {
@@ -47,6 +56,8 @@ pub(crate) struct RouterState {
     pub(crate) metrics: Arc<Metrics>,
     /// Watches the scripts of transactions across shards.
     pub(crate) supervisor: Arc<Supervisor>,
+    pub(crate) cancelled_while_stalled: CancelledClients,
+    has_certificate_logins: bool,
 }
 
 impl RouterState {
@@ -68,6 +79,8 @@ impl RouterState {
             settings: Settings::new(config.options.slowlog_log_slower_than),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
+            cancelled_while_stalled: CancelledClients::default(),
+            has_certificate_logins: config.options.certificate_logins,
         })
     }
 
@@ -87,6 +100,30 @@ impl RouterState {
             self.metrics.audit.refuse_login(caller.clone(), user, now_ms);
         }
         outcome
+    }
+
+    /// The user of a client that has sent no password. Records a failed login if its certificate,
+    /// whose common name is given, should have logged it in.
+    pub(crate) async fn implicit_user(
+        &self,
+        certificate_name: Option<&str>,
+        caller: impl FnOnce() -> Caller,
+    ) -> Option<User> {
+        let user = self.accounts.implicit_user(certificate_name).await;
+        if let Some(name) = certificate_name
+            && self.has_certificate_logins
+            && self.accounts.are_required()
+            && user.as_ref().is_none_or(|user| user.name != name)
+        {
+            let reason = match self.accounts.directory().get(name) {
+                _ if name.is_empty() => "the certificate has no common name, or several",
+                None => "the certificate names no user",
+                Some(account) if !account.is_on() => "the certificate's user is off",
+                Some(_) => "the certificate's user cannot log in without a password",
+            };
+            self.metrics.audit.refuse_certificate(caller(), name, reason);
+        }
+        user
     }
 
     /// Whether a command with this execution time belongs in the slow log.

@@ -217,8 +217,12 @@ impl Executor {
             check_ledger(&mut self.state.data, session)?;
         }
         let max_logged_bytes = if returns_data { self.state.limits.max_logged_bytes() } else { 0 };
-        let effects =
-            if spec.is_script() || returns_data { Effects::Staged } else { Effects::Direct };
+        let effects = if spec.is_script() || returns_data {
+            self.scripts.audit_keys(session.audited_keys.as_ref());
+            Effects::Staged
+        } else {
+            Effects::Direct
+        };
         let Finished { result, depends_on } = transact(
             &mut self.state,
             &mut self.scripts,
@@ -265,7 +269,9 @@ impl Executor {
         let started = is_due.then(|| supervisor.start_command(context.user, spec.name));
         let outcome = run(self);
         if let Some(started) = started {
-            self.stopwatch.stop(self.state.metrics.supervisor.finish_command(started));
+            // A request that has not run is repeated, and reports its scripts then.
+            let report = self.scripts.take_report().filter(|_| outcome.is_ok());
+            self.stopwatch.stop(self.state.metrics.supervisor.finish_command(started), report);
         }
         outcome
     }
@@ -306,6 +312,7 @@ fn invocation(
         Reach::SlotOrEscape
     };
     let of_session = || RequestContext {
+        role: Some(session.client.role()),
         is_no_touch: session.client.is_no_touch(id),
         ..RequestContext::anonymous(session.client.database())
     };

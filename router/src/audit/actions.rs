@@ -1,8 +1,10 @@
 //! Pure. Which commands the audit log records, and which of their arguments it may show.
 
+use bytes::Bytes;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, KeyPermission, Kind, Role};
 use resp::redis::{Glob, script_sha};
+use router_protocol::script_report::WrittenKeys;
 use router_protocol::settings::Setting;
 use shard_api::{KeyName, is_password_rule};
 
@@ -20,13 +22,19 @@ pub(crate) struct Action {
 }
 
 /// The pattern of the keys whose writes are recorded.
-pub(crate) struct KeyFilter(String);
+pub(crate) struct KeyFilter(Bytes);
 
 impl Action {
     pub(crate) const LOGIN: &str = "login";
 
     pub(crate) fn named(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
+    }
+
+    /// Describes what a script has written besides its declared keys.
+    pub(super) fn of_script(WrittenKeys { call, keys, n_more }: &WrittenKeys) -> Self {
+        let object = join_some(keys.iter().map(Vec::as_slice), *n_more);
+        Self { name: call.command.clone(), object, database: Some(call.database) }
     }
 
     /// Describes an administrative command: one without keys or channels that neither a reader nor
@@ -65,7 +73,11 @@ impl Action {
 impl KeyFilter {
     /// Returns `None` for the empty pattern.
     pub(crate) fn new(pattern: &str) -> Option<Self> {
-        (!pattern.is_empty()).then(|| Self(pattern.to_owned()))
+        (!pattern.is_empty()).then(|| Self(pattern.to_owned().into()))
+    }
+
+    pub(crate) const fn pattern(&self) -> &Bytes {
+        &self.0
     }
 
     /// Describes a command that may write matching keys. A script appears with its digest or the
@@ -79,7 +91,7 @@ impl KeyFilter {
         if spec.kind != Kind::Write {
             return None;
         }
-        let glob = Glob::new(self.0.as_bytes());
+        let glob = Glob::new(&self.0);
         let written = spec.key_positions(command).enumerate().filter_map(|(index, position)| {
             let is_source = spec.key_permission_in(command, index) == KeyPermission::R;
             command.arg(position).filter(|key| !is_source && glob.matches(key) != Ok(false))
@@ -102,6 +114,11 @@ fn library_name(source: &[u8]) -> Option<&[u8]> {
 
 /// Makes arguments printable, and separates them with spaces.
 fn join<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> String {
+    join_some(words, 0)
+}
+
+/// Like [`join`], if `n_omitted` further arguments are not known.
+fn join_some<'a>(words: impl IntoIterator<Item = &'a [u8]>, n_omitted: usize) -> String {
     let mut words = words.into_iter();
     let mut shown = Vec::new();
     let mut n_bytes = 0;
@@ -112,7 +129,8 @@ fn join<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> String {
         n_bytes += key.len() + 1;
         shown.push(if truncated { key + "…" } else { key });
     }
-    shown.extend(Some(words.count()).filter(|n| *n > 0).map(|n| format!("… ({n} more)")));
+    let n_more = words.count().saturating_add(n_omitted);
+    shown.extend(Some(n_more).filter(|n| *n > 0).map(|n| format!("… ({n} more)")));
     shown.join(" ")
 }
 

@@ -45,7 +45,7 @@ impl Queue {
                 entry.action = Action::named(&entry.action.name);
             }
             if let Some((sum, _)) = self.sums.get_mut(&kind_of(&entry)) {
-                *sum = Entry { count: sum.count + 1, ..entry };
+                *sum = Entry { count: sum.count.saturating_add(entry.count), ..entry };
                 return true;
             }
             self.sums.insert(kind_of(&entry), (Entry { count: 0, ..entry.clone() }, now));

@@ -2,28 +2,19 @@
 
 use std::collections::VecDeque;
 
-use resp::commands::Denial;
 use resp::redis::{Reply, format_double};
+use router_protocol::script_report::Reason;
 
 /// The number of entries that are kept, as in Redis.
 const MAX_ENTRIES: usize = 128;
 /// Equal refusals share an entry unless they are further apart than this.
 const GROUPING_MS: u64 = 60_000;
 
-/// What was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
-    Auth,
-    Command,
-    Key,
-    Channel,
-}
-
 /// One refusal.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) reason: Reason,
-    /// `toplevel`, `multi` or `http`.
+    /// `toplevel`, `multi`, `lua` or `http`.
     pub(crate) context: &'static str,
     /// The command, key or channel.
     pub(crate) object: String,
@@ -51,45 +42,12 @@ pub(crate) struct Refusals {
     pub(crate) totals: [u64; Reason::ALL.len()],
 }
 
-impl Reason {
-    pub(crate) const ALL: [Self; 4] = [Self::Auth, Self::Command, Self::Key, Self::Channel];
-
-    /// The reason and the object of a denial. A mistyped subcommand has none.
-    pub(crate) fn of(denial: Denial) -> Option<(Self, String)> {
-        Some(match denial {
-            Denial::Command(operation) => (Self::Command, operation.to_string()),
-            Denial::Key(key) => (Self::Key, key),
-            Denial::Channel(channel) => (Self::Channel, channel),
-            Denial::Database(database, _) => (Self::Key, format!("database {database}")),
-            Denial::SortPattern => (Self::Key, "*".to_owned()),
-            Denial::UnknownSubcommand(_) => return None,
-        })
-    }
-
-    /// The name in ACL LOG.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Auth => "auth",
-            Self::Command => "command",
-            Self::Key => "key",
-            Self::Channel => "channel",
-        }
-    }
-
-    /// The field of INFO that counts these refusals.
-    pub(crate) const fn info_field(self) -> &'static str {
-        match self {
-            Self::Auth => "acl_access_denied_auth",
-            Self::Command => "acl_access_denied_cmd",
-            Self::Key => "acl_access_denied_key",
-            Self::Channel => "acl_access_denied_channel",
-        }
-    }
-}
-
 impl Refusals {
-    pub(super) fn record(&mut self, user: &str, latest: Refusal) {
-        self.totals.get_mut(latest.reason as usize).into_iter().for_each(|total| *total += 1);
+    /// Records `count` equal refusals.
+    pub(super) fn record(&mut self, user: &str, latest: Refusal, count: u64) {
+        if let Some(total) = self.totals.get_mut(latest.reason as usize) {
+            *total = total.saturating_add(count);
+        }
         let position =
             self.groups.iter().position(|Group { user: known, latest: other, .. }| {
                 (other.reason, other.context) == (latest.reason, latest.context)
@@ -97,11 +55,11 @@ impl Refusals {
                     && latest.now_ms.abs_diff(other.now_ms) <= GROUPING_MS
             });
         let group = match position.and_then(|position| self.groups.remove(position)) {
-            Some(group) => Group { latest, count: group.count + 1, ..group },
+            Some(group) => Group { latest, count: group.count.saturating_add(count), ..group },
             None => {
                 let (id, created_ms) = (self.next_id, latest.now_ms);
                 self.next_id += 1;
-                Group { id, user: user.to_owned(), latest, count: 1, created_ms }
+                Group { id, user: user.to_owned(), latest, count, created_ms }
             }
         };
         self.groups.push_front(group);
@@ -144,8 +102,11 @@ mod tests {
         let mut refusals = Refusals::default();
         let mut record = |key: usize, now_ms| {
             let (reason, object, client_info) = (Reason::Key, key.to_string(), String::new());
-            refusals
-                .record("shop", Refusal { reason, context: "multi", object, client_info, now_ms });
+            refusals.record(
+                "shop",
+                Refusal { reason, context: "multi", object, client_info, now_ms },
+                1,
+            );
         };
         (0..2 * MAX_ENTRIES).for_each(|key| record(key, 0));
         [1, GROUPING_MS, 3 * GROUPING_MS].into_iter().for_each(|now_ms| record(200, now_ms));

@@ -50,6 +50,10 @@ fn hash_call(call: &Command, text_hash: u64, spans_slots: bool) -> u64 {
 pub(crate) struct ScriptHistory(BTreeMap<Fingerprint, u8>);
 
 impl ScriptHistory {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn has_escaped(&self, script: Fingerprint) -> bool {
         self.0.contains_key(&script)
     }

@@ -8,7 +8,6 @@ use tokio::task::spawn_local;
 
 use crate::Config;
 use crate::data::thread::Thread;
-use crate::peers::filter::ClientFilter;
 use crate::peers::message::{Request, Response};
 use crate::routing::table::Table;
 
@@ -36,30 +35,15 @@ pub(super) fn cancel_clients(clients: Vec<u64>, table: &Table, thread: &Thread) 
             // Their requests may have been forwarded.
             spawn_local(thread.request(Request::CancelClients(clients.clone())));
         }
-        let work = Cancellation::Clients(clients);
+        let work = Cancellation::Clients(clients.clone());
         thread.router.supervisor.cancel(&work);
-        spawn_local(cancel_on_shards(work, table, &thread.config));
-    }
-}
-
-/// Stops the work of the clients that `caller` is about to kill, if a long command is blocking a
-/// thread of this process. Their worker may be on that thread, and could then not kill them.
-pub(super) fn cancel_before_kill(
-    filter: &ClientFilter,
-    caller: u64,
-    table: &Table,
-    thread: &Thread,
-) {
-    match filter.work().filter(|_| shell::busy::is_busy()) {
-        Some(Cancellation::Clients(mut clients)) => {
-            // Any other ID may yet be given to a client.
-            clients.retain(|id| *id != caller && thread.router.peers.has_issued(*id));
-            cancel_clients(clients, table, thread);
-        }
-        Some(work) => {
-            thread.router.supervisor.cancel(&work);
+        if shell::busy::is_in_shard_command() {
+            // A task of this thread would wait for the command that it should stop.
+            let cancelled = &thread.router.cancelled_while_stalled;
+            cancelled.clients.lock().extend(clients);
+            cancelled.has_clients.notify_one();
+        } else {
             spawn_local(cancel_on_shards(work, table, &thread.config));
         }
-        None => {}
     }
 }

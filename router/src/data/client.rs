@@ -391,7 +391,7 @@ impl ClientState {
             }
             self.on_error(position, reply.start());
         }
-        self.audit.finish(self.pipeline.sequence_of(position), reply.start());
+        self.audit.finish(self.pipeline.sequence_of(position), &reply);
         if !self.answers.is_empty() {
             reply = self.add_answers(position, reply);
         }
@@ -434,7 +434,7 @@ impl ClientState {
             writer(out);
             let reply = out.get(start..).unwrap_or_default();
             errors.observe(reply);
-            audit.finish(sequence, reply);
+            audit.finish_immediately(sequence, reply);
             is_refusal = is_refusal_frame(reply);
         };
         if self.reply_mode.drops_next() {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use net::{Stream, close};
+use net::{Stream, canonical, close};
 use renaming::Request;
 use resp::commands::Id;
 use resp::redis::{MARKER_DATABASE, OUTCOME_UNKNOWN, TLS_REQUIRED};
@@ -18,7 +18,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::data::client::relocation::MovingClient;
+use crate::audit::Caller;
+use crate::data::client::relocation::{Departure, MovingClient};
 use crate::data::client::{Client, ClientState, Disconnected, Sink, SubmittedPipeline};
 use crate::data::client_slot::ClientSlot;
 use crate::data::dispatch::DispatchContext;
@@ -54,11 +55,14 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
 ) {
     let slot = ClientSlot::new(&stream, reserve, &worker.thread);
-    let accounts = &worker.thread.router.accounts;
+    let name = stream.peer_name();
+    let address = name.as_ref().and_then(|_| stream.peer_addr().ok()).map(canonical);
+    let caller = || Caller::new("RESP", address.map(|it| it.to_string()).unwrap_or_default(), b"");
     // Boxed, so that its state is freed when it ends.
-    let user = Box::pin(accounts.implicit_user(stream.peer_name().as_deref())).await;
+    let user = Box::pin(worker.thread.router.implicit_user(name.as_deref(), caller)).await;
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     client.state.borrow_mut().connection.start_with(input);
+    client.state.borrow_mut().activity.slot = Arc::downgrade(&slot);
     if let Some(user) = user {
         let state = &mut *client.state.borrow_mut();
         if let Err(error) = state.log_in_implicitly(user) {
@@ -89,6 +93,10 @@ async fn serve_connection(id: u64, client: Rc<Client>, slot: Arc<ClientSlot>, wo
         }
         client.state.borrow_mut().postpone_move(MOVE_RETRY_DELAY);
     }
+    if client.state.borrow().departure == Departure::Moved {
+        // It was handed over while this task could not run, and may have come back since.
+        return;
+    }
     worker.thread.router.peers.forget_client(id);
     finish(id, &client, &worker).await;
 }
@@ -105,6 +113,19 @@ fn try_move(id: u64, client: &Client, slot: &Arc<ClientSlot>, worker: &Worker) -
     !is_deferred
         && !thread.router.active_workers.is_stalled(to)
         && peers.move_client(id, thread.number, to, pack)
+}
+
+/// Sends a client to the worker `to` without its task, which cannot run now. A client that is not
+/// quiet stays.
+pub(super) fn hand_over(client: &Client, to: usize, worker: &Worker) {
+    let state = &mut *client.state.borrow_mut();
+    let Some(slot) = state.activity.slot.upgrade().filter(|_| state.may_be_moved()) else { return };
+    let id = state.session.id();
+    let pack = || -> Parcel { Box::new(Arrival(state.pack(), slot)) };
+    if worker.thread.router.peers.move_client(id, worker.thread.number, to, pack) {
+        worker.unregister_client(id);
+        client.wake();
+    }
 }
 
 /// Ends a plaintext client once TLS is required. The commands that were received in full still get

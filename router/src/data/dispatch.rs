@@ -216,7 +216,12 @@ impl ClientState {
         }
         match self.session.intercept(command) {
             Some(Reply::Error(error)) => self.reject(command, &error),
-            Some(reply) => self.reply_with(&reply, false),
+            Some(reply) => {
+                if self.audit.covers_writes && self.session.is_in_multi() {
+                    self.audit_queued(command);
+                }
+                self.reply_with(&reply, false);
+            }
             None => return false,
         }
         true
@@ -224,7 +229,7 @@ impl ClientState {
 
     fn accept_exec(&mut self, mut transaction: Transaction, ctx: &DispatchContext) {
         if self.audit.covers_writes {
-            self.audit_transaction(&transaction);
+            self.audit_transaction();
         }
         let selected = transaction.selected().filter(|it| *it != self.session.database());
         let mut needs_answers = false;
@@ -406,6 +411,7 @@ impl ClientState {
             database,
             user: self.session.user_id(),
             client: self.session.id(),
+            role: Some(scripts::role_of(self.session.rights())),
             databases: self.thread.databases_of(&self.session),
             is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
             is_no_loop: tracking.is_some_and(|tracking| tracking.is_no_loop),

@@ -1,5 +1,7 @@
 //! Shell. Executes the requests that a worker gets from the workers of this and other routers.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -16,28 +18,53 @@ use crate::data::client::Client;
 use crate::data::client_task::adopt;
 use crate::data::user_store;
 use crate::data::worker::Worker;
-use crate::peers::Inbox;
 use crate::peers::filter::ClientFilter;
 use crate::peers::message::{ClientMessage, Request, Response};
+use crate::peers::{Envelope, Inbox};
 use crate::routing::table::Table;
 
-/// Runs until the task is aborted.
-pub(super) async fn serve(
-    mut inbox: Inbox,
+/// Executes the requests in a worker's inbox.
+pub(super) struct InboxServer {
+    inbox: RefCell<Inbox>,
     tables: watch::Receiver<Arc<Table>>,
     worker: Rc<Worker>,
-) {
-    while let Some(envelope) = inbox.recv().await {
+}
+
+impl InboxServer {
+    pub(super) fn new(
+        inbox: Inbox,
+        tables: watch::Receiver<Arc<Table>>,
+        worker: &Rc<Worker>,
+    ) -> Rc<Self> {
+        Rc::new(Self { inbox: RefCell::new(inbox), tables, worker: Rc::clone(worker) })
+    }
+
+    /// Runs until the task is aborted.
+    pub(super) async fn serve(self: Rc<Self>) {
+        while let Some(envelope) = poll_fn(|cx| self.inbox.borrow_mut().poll_recv(cx)).await {
+            self.open(envelope);
+        }
+    }
+
+    /// Executes the requests that are waiting, while the task of [`Self::serve`] cannot run.
+    pub(super) fn serve_waiting(&self) {
+        let n_waiting = self.inbox.borrow().len();
+        let waiting = (0..n_waiting).map_while(|_| self.inbox.borrow_mut().try_recv().ok());
+        waiting.for_each(|envelope| self.open(envelope));
+    }
+
+    fn open(&self, envelope: Envelope) {
+        let worker = &self.worker;
         if let Some(parcel) = envelope.parcel {
             // The client must not find an older table here than on the worker that it has left.
-            let table = Arc::clone(&tables.borrow());
+            let table = Arc::clone(&self.tables.borrow());
             if !std::ptr::eq(&*worker.table(), Arc::as_ptr(&table)) {
                 worker.install(table);
             }
-            adopt(parcel, &worker);
+            adopt(parcel, worker);
         }
         // The sender may have stopped waiting.
-        let _ = envelope.respond_to.send(execute(&envelope.request, &worker));
+        let _ = envelope.respond_to.send(execute(&envelope.request, worker));
     }
 }
 

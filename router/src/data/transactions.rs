@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use resp::redis::is_refusal_frame;
+use resp::redis::{ErrorKind, is_refusal_frame};
 use ring::{Feature, KeyHash, Point};
 use router_protocol::RequestContext;
+use router_protocol::script_report::ScriptReport;
 use router_protocol::settings::Closed;
 use runner::{Body, Hints, Limits, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
@@ -26,7 +27,8 @@ use tokio_util::task::TaskTracker;
 use transactions::Priority;
 use transactions::forwarding::{Executed, RunLedger};
 
-use crate::commands::script_history::Fingerprint;
+use crate::audit::{ABORTED, SUCCEEDED, UNKNOWN};
+use crate::commands::script_history::{Fingerprint, ScriptHistory};
 use crate::commands::spanning::DatabaseRequest;
 use crate::data::client::Client;
 use crate::data::thread::Thread;
@@ -107,6 +109,8 @@ pub(crate) struct Transactions {
     random: RefCell<SplitMix64>,
     directory: RefCell<Directory>,
     calls: RefCell<Calls>,
+    /// The scripts that a nominee has handed back, and that stay here for their next runs.
+    returned_scripts: RefCell<ScriptHistory>,
     ledger: RefCell<RunLedger>,
     relays: RefCell<RelayConnections>,
     /// When this worker has last answered another one.
@@ -131,6 +135,7 @@ impl Transactions {
             random: RefCell::new(SplitMix64::new(OsRng.next_u64())),
             directory: RefCell::new(Directory::new(thread.id)),
             calls: RefCell::default(),
+            returned_scripts: RefCell::default(),
             ledger: RefCell::default(),
             relays: RefCell::default(),
             answered_at: Cell::default(),
@@ -147,6 +152,7 @@ impl Transactions {
         let pages_strings = self.thread.allows(Feature::PagedStrings);
         let limits = Limits { documents, closed, pages_strings, ..limits };
         let mut request = Request::new(context, hash, body, limits);
+        request.audited_keys = self.thread.audited_keys.as_ref().map(|it| it.pattern().clone());
         let size_limits = &self.thread.config.options.max_database_bytes;
         if !size_limits.is_empty() && !self.thread.is_restoring.get() {
             let shards = self.thread.router.metrics.statistics();
@@ -167,9 +173,16 @@ impl Transactions {
             && request.is_self_contained()
             // This worker may learn of the finalization after the one that has admitted the user.
             && (!request.context().has_script_rules || self.thread.allows(Feature::AclRules))
-            && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES;
+            && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES
+            && !self.has_returned(&job);
         job.on_databases = on_databases;
         self.enqueue(request.context().client, job);
+    }
+
+    /// Whether a nominee has handed back the scripts of this request lately.
+    fn has_returned(&self, job: &Job) -> bool {
+        let returned = &mut *self.returned_scripts.borrow_mut();
+        !returned.is_empty() && job.fingerprint().is_some_and(|it| !returned.tries_shard(it))
     }
 
     /// Whether a request with a script is known to use several slots.
@@ -302,7 +315,7 @@ impl Transactions {
     /// Delivers each completion together with its cost, which only the client's own worker records.
     fn pass_on(&self, completions: impl IntoIterator<Item = (Job, Completion)>) {
         let mut to_flush = Vec::new();
-        for (Job { origin, request, .. }, completion) in completions {
+        for (Job { origin, request, report, .. }, completion) in completions {
             let cost = request.execution_time();
             if let Completion::Failed(_) = completion {
                 self.thread.counters.transactions.failures.add(1);
@@ -311,6 +324,9 @@ impl Transactions {
                 (Origin::Client(to), completion) => {
                     if !cost.is_zero() || !matches!(completion, Completion::Returned) {
                         to.client.record_execution(to.sequence, cost, cost);
+                    }
+                    if let Some(report) = report.into_inner() {
+                        record_scripts(&to, *report, &completion);
                     }
                     to_flush.extend((self.deliver)(&to, completion).then_some(to.client));
                 }
@@ -350,4 +366,21 @@ impl Transactions {
     fn new_priority(&self) -> Priority {
         Priority { started_micros: self.thread.clock.unix_micros(), nonce: self.random() }
     }
+}
+
+/// Logs what the scripts of a request have done in its last attempt.
+#[cold]
+fn record_scripts(to: &Destination, mut report: ScriptReport, completion: &Completion) {
+    let outcome = match completion {
+        Completion::Returned => return,
+        Completion::Ran(_) => SUCCEEDED,
+        Completion::Failed(it) if ErrorKind::of_frame(it) == Some(ErrorKind::OutcomeUnknown) => {
+            UNKNOWN
+        }
+        Completion::Failed(_) | Completion::TooLarge(_) => {
+            report.roll_back();
+            ABORTED
+        }
+    };
+    to.client.record_scripts(to.sequence, report, outcome);
 }

@@ -132,11 +132,6 @@ impl Worker {
         Ref::map(self.table.borrow(), Arc::as_ref)
     }
 
-    /// Like [`Self::table`], for work that outlasts the table's installation.
-    pub(crate) fn shared_table(&self) -> Arc<Table> {
-        Arc::clone(&self.table.borrow())
-    }
-
     /// The ranges that a shard claims.
     pub(crate) fn claimed_ranges(&self, index: ShardIndex) -> RangeSet {
         let is_own =

@@ -42,7 +42,7 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
         }
     } else {
         let name = request.extensions().get::<CertificateName>().map(|name| name.0.clone());
-        match router.accounts.implicit_user(name.as_deref()).await {
+        match router.implicit_user(name.as_deref(), || caller.clone()).await {
             Some(user) => user,
             None => return refuse("password required"),
         }

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use resp::Command;
 use resp::commands::arity_error;
-use resp::redis::{SYNTAX_ERROR, Session, User, parse_integer};
-use router_protocol::workload::Cancellation;
+use resp::redis::{SYNTAX_ERROR, Session, parse_integer};
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of a command with a filter, in bytes, since every worker gets a copy.
@@ -103,23 +102,6 @@ impl ClientFilter {
     /// Whether the filter names one client, so that the first match is the only one.
     pub(crate) fn is_unique(&self) -> bool {
         self.ids.as_ref().is_some_and(|ids| ids.len() == 1) || self.address.is_some()
-    }
-
-    /// The work of the selected clients, if it can be named without knowing their sessions.
-    pub(crate) fn work(&self) -> Option<Cancellation> {
-        let Self {
-            client_type: None, address: None, local_address: None, min_age_seconds: 0, ..
-        } = self
-        else {
-            return None;
-        };
-        match (&self.ids, &self.user) {
-            (Some(ids), None) => Some(Cancellation::Clients(ids.iter().copied().collect())),
-            (None, Some(name)) => {
-                Some(Cancellation::Scripts { user: Some(User::id_of(name.as_bytes())) })
-            }
-            _ => None,
-        }
     }
 
     /// Whether the filter selects this client at the Unix time `now_ms`.

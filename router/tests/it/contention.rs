@@ -169,6 +169,7 @@ impl Rival {
             max_reply_bytes: None,
             numbers_replies: true,
             term: 0,
+            audited_keys: None,
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: None,

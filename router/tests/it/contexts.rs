@@ -19,7 +19,8 @@ const ENDLESS: &str = "redis.call('SET', KEYS[2], 'x') while true do end";
 fn a_script_stays_within_the_databases_of_its_user() {
     check(ALL_ROUTES, |case| {
         let script = eval("redis.call('SELECT', 1) return redis.call('EXISTS', KEYS[2])");
-        let refusal = case.run(&mut case.log_in("tenant"), &[&script]);
+        let refusal = case.run_reported(&mut case.log_in("tenant"), &[&script]);
+        assert_eq!(case.n_refusals(), [0, 1, 0]);
         assert!(refusal.contains("no permissions to access database 1"), "{refusal}");
         assert_eq!(case.run(&mut case.log_in("app"), &[&script]), "0");
     });
@@ -62,8 +63,19 @@ fn the_rules_of_a_user_hold_in_scripts_and_transactions() {
     check(&[], |case| {
         let script = eval(&format!("local keys, arguments = KEYS, ARGV {TRIES}"));
         let mut client = case.log_in("shop");
-        assert_eq!(case.run(&mut client, &[&script]), TRIED);
-        assert_eq!(case.run(&mut client, &["MULTI", &script, "EXEC"]), format!("[{TRIED}]"));
+        assert_eq!(case.run_reported(&mut client, &[&script]), TRIED);
+        assert_eq!(case.n_refusals(), [1, 2, 1]);
+        assert_eq!(
+            case.run_reported(&mut client, &["MULTI", &script, "EXEC"]),
+            format!("[{TRIED}]")
+        );
+        assert_eq!(case.n_refusals(), [2, 4, 2]);
+        let expected = format!(
+            "[[count 2 reason channel context lua object billing.a username {} ",
+            case.user("shop")
+        );
+        let log = case.admin.call("ACL LOG");
+        assert!(log.starts_with(&expected), "{log}");
     });
 }
 
@@ -78,7 +90,8 @@ fn the_rules_of_a_user_hold_in_functions() {
         for router in &case.cluster.nominees {
             log_in(router, "ops").call("FUNCTION LIST");
         }
-        assert_eq!(case.run(&mut case.log_in("shop"), &["FCALL|f|2|$shared|$own"]), TRIED);
+        assert_eq!(case.run_reported(&mut case.log_in("shop"), &["FCALL|f|2|$shared|$own"]), TRIED);
+        assert_eq!(case.n_refusals(), [1, 2, 1]);
     });
 }
 
@@ -86,9 +99,54 @@ fn the_rules_of_a_user_hold_in_functions() {
 fn the_script_of_a_read_only_role_cannot_write() {
     check(ALL_ROUTES, |case| {
         let script = eval("return redis.call('SET', KEYS[2], 'x')");
-        let refusal = case.run(&mut case.log_in("reader"), &[&script]);
+        let refusal = case.run_reported(&mut case.log_in("reader"), &[&script]);
+        assert_eq!(case.n_refusals(), [1, 0, 0]);
         assert!(refusal.contains("not allowed from read-only scripts"), "{refusal}");
         assert_eq!(case.admin.call(&format!("EXISTS {}", case.own)), "0");
+    });
+}
+
+#[test]
+fn a_script_learns_what_the_role_of_its_caller_allows() {
+    check(&[], |case| {
+        let script = eval(
+            "local may = redis.acl_check_cmd return { may('GET', 'k'), may('PUBLISH', 'c', 'm'), \
+             may('SELECT', 1), may('FLUSHDB'), may('FLUSHALL') }",
+        );
+        for (user, expected) in [
+            ("reader", "[1 nil 1 nil nil]"),
+            ("app", "[1 1 1 nil nil]"),
+            ("tenant", "[1 1 nil 1 nil]"),
+        ] {
+            assert_eq!(case.run_reported(&mut case.log_in(user), &[&script]), expected, "{user}");
+        }
+        assert_eq!(case.run_reported(&mut log_in(&case.origin, "ops"), &[&script]), "[1 1 1 1 1]");
+        assert_eq!(case.n_refusals(), [0; 3], "a question is no refusal");
+    });
+}
+
+#[test]
+fn the_write_of_an_undeclared_audited_key_is_logged_once_unless_it_is_aborted() {
+    check(&[], |case| {
+        let mut client = case.log_in("app");
+        let write =
+            "redis.call('SET', KEYS[2] .. 'pay', 'x') redis.call('SET', KEYS[2] .. 'y', 'x')";
+        let aborted = eval(&format!("{write} redis.call('FT.INFO', 'x')"));
+        assert!(case.run_reported(&mut client, &[&aborted]).starts_with("-ERR"));
+        assert_eq!(case.run_reported(&mut client, &[&eval(write)]), "null");
+        // Entries are written in order, so this one is the last.
+        assert_eq!(client.call("DEL lastpay"), "0");
+        let mut logged = Vec::new();
+        until("the entries are written", || {
+            let overview: Json = serde_json::from_str(&get(&case.origin, "/overview")).unwrap();
+            let entries = overview["audit"].as_array().into_iter().flatten();
+            let own = entries.filter(|it| it["user"] == case.user("app"));
+            logged = own
+                .map(|it| format!("{} {} {}", it["action"], it["object"], it["outcome"]))
+                .collect();
+            logged.first().is_some_and(|latest| latest.contains("lastpay"))
+        });
+        assert_eq!(logged[1..], [format!(r#""set" "{}pay" "ok""#, case.own)]);
     });
 }
 

@@ -115,6 +115,7 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
         max_reply_bytes: None,
         numbers_replies: true,
         term: 0,
+        audited_keys: None,
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,

@@ -114,6 +114,19 @@ fn a_blocked_shard_is_a_problem_whose_cause_only_an_admin_sees() {
 }
 
 #[test]
+fn a_rule_that_allows_a_kill_reaches_the_scripts_of_other_users() {
+    let (world, dir) = start(1);
+    write_users(&dir, &format!("{USERS}user oncall on >pw -@all +script|kill +function|kill\n"));
+    until("the user exists", || world.client().call("AUTH oncall pw") == "OK");
+    for (user, kill) in [("app", "SCRIPT KILL"), ("other", "FUNCTION KILL")] {
+        let [mut victim, mut oncall] = [user, "oncall"].map(|user| log_in(&world, user));
+        send(&mut victim, &[&endless(&["k"])]);
+        until("the script is killed", || oncall.call(kill) == "OK");
+        assert!(victim.reply().starts_with("-ERR Script killed by user"));
+    }
+}
+
+#[test]
 fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
     let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
     let [increment, mset] = [format!("INCR|{near}"), format!("MSET|{near}|1|{far}|1")];

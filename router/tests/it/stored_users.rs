@@ -202,5 +202,12 @@ fn a_certificate_logs_its_user_in_only_if_that_is_turned_on() {
         http.write_all(b"GET /kv/shop:1 HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("sent");
         http.read_exact(&mut status).expect("a response");
         assert_eq!(&status[9..], if is_logged_in { b"404" } else { b"401" }, "{name}");
+        let mut admin = Client::new(connect(router.resp_address.port()));
+        assert_eq!(admin.call("AUTH ops pw"), "OK");
+        let log = admin.call("ACL LOG");
+        // The admin has presented the certificate too.
+        let entry =
+            format!("[[count 3 reason auth context toplevel object certificate username {name} ");
+        assert!(log.starts_with(if is_on && !is_logged_in { &entry } else { "[]" }), "{log}");
     }
 }

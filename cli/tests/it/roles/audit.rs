@@ -1,6 +1,7 @@
 //! The audit log of `ringkv local`.
 
 use resp::commands::Role;
+use resp::redis::script_sha;
 use testkit::until;
 
 use super::{CANARY, Client, Cluster, USERS, WireReplies as _, basic, request};
@@ -98,4 +99,58 @@ fn logins_and_the_writes_of_some_keys_can_be_added() {
         expect_entry(&cluster, &["user=\"write\"", what]);
     }
     assert_eq!(["pay:", "other", CANARY].map(|part| count_entries(&cluster, part)), [3, 0, 0]);
+}
+
+#[test]
+fn each_command_of_a_transaction_has_its_own_outcome() {
+    let mut cluster = Cluster::with_shards(2, "--audit-keys pay:*");
+    let [mut writer, mut rival] = [(); 2].map(|()| cluster.client(Role::Write));
+    let (multi, queued) = (("MULTI", "+OK"), "+QUEUED");
+    writer.check(&[multi, ("MGET a b", queued), ("SET pay:ran x", queued), ("PING", queued)]);
+    writer.check(&[("LPUSH pay:ran x", queued), ("DEL pay:later", queued), ("EXEC", "*5")]);
+    for (hello, null, key) in [("HELLO 2", "*-1", "pay:two"), ("HELLO 3", "_", "pay:three")] {
+        writer.check(&[(hello, ""), ("WATCH w", "+OK")]);
+        rival.check(&[("INCR w", ":")]);
+        writer.check(&[multi, (&format!("DEL {key}"), queued), ("EXEC", null)]);
+    }
+    writer.check(&[multi, ("DEL pay:discarded", queued), ("DISCARD", "+OK")]);
+    writer.check(&[multi, ("DEL pay:before", queued), ("GET", "-ERR"), ("DEL pay:after", queued)]);
+    writer.check(&[("EXEC", "-EXECABORT"), multi, ("DEL pay:left", queued), ("QUIT", "+OK")]);
+    expect_entry(&cluster, &["pay:left"]);
+    cluster.local.stop().expect("a clean stop");
+    let log = cluster.local.output();
+    let entries = log.lines().filter(|line| line.contains(" audit ") && line.contains("pay:"));
+    let entries = entries.filter_map(|line| Some(line.split_once("action=")?.1.replace('"', "")));
+    assert_eq!(
+        Vec::from_iter(entries),
+        [
+            "set object=pay:ran outcome=ok",
+            "lpush object=pay:ran outcome=WRONGTYPE",
+            "del object=pay:later outcome=ok",
+            "del object=pay:two outcome=aborted",
+            "del object=pay:three outcome=aborted",
+            "del object=pay:discarded outcome=aborted",
+            "del object=pay:before outcome=EXECABORT",
+            "del object=pay:after outcome=EXECABORT",
+            "del object=pay:left outcome=aborted",
+        ]
+    );
+}
+
+#[test]
+fn a_script_is_named_beside_its_refusals_and_its_undeclared_writes() {
+    let users = "user shop on >pw ~pay:* +@all\n";
+    let cluster = Cluster::with_users(users, 1, "--audit-keys pay:*");
+    let text =
+        "redis.call('DEL',KEYS[1],ARGV[1])redis.pcall('GET','secret')redis.pcall('GET','secret')";
+    let mut shop = cluster.log_in("shop pw").expect("a valid login");
+    shop.check(&[(&format!("EVAL {text} 1 pay:declared pay:other"), "$-1")]);
+    let sha = script_sha(text.as_bytes());
+    for what in [
+        format!(r#"action="eval {sha}" object="pay:declared" outcome="ok""#),
+        format!(r#"action="del" object="pay:other" outcome="ok" script="{sha}""#),
+        format!(r#"action="get" object="secret" outcome="NOPERM" script="{sha}" count=2"#),
+    ] {
+        expect_entry(&cluster, &["user=\"shop\"", &what]);
+    }
 }

@@ -2,7 +2,7 @@
 
 use resp::commands::Role;
 use resp::redis::{SCRIPT_DATABASE, script_sha};
-use testkit::until;
+use testkit::{Command, until};
 
 use super::{Cluster, WireReplies as _, basic, request};
 
@@ -34,6 +34,28 @@ fn the_scripts_of_a_reader_read_but_do_not_write() {
         reader.check(&[("EXEC", &in_array)]);
     }
     writer.check(&[(&format!("EVALSHA {writes} 1 k"), ":2")]);
+}
+
+#[test]
+fn an_open_connection_stops_a_script_on_its_own_thread() {
+    // The shard and all clients share one thread, and only a kill ends the script in time.
+    let cluster = Cluster::start("--router-threads 1 --max-script-ms 60000");
+    for (number, kill) in
+        ["SCRIPT KILL", "CLIENT KILL ID {id}", "CLIENT KILL {address}"].into_iter().enumerate()
+    {
+        let [mut victim, mut admin] = [Role::Write, Role::Admin].map(|role| cluster.client(role));
+        let id = victim.call("CLIENT ID");
+        let address = victim.stream().local_addr().expect("an address").to_string();
+        let endless = format!("redis.call('SET', 'k', {number}) while true do end");
+        victim.send_raw(Command::new(&["EVAL", &endless, "1", "k"]).raw());
+        until("the script runs", || {
+            admin.call(&format!("CLIENT LIST ID {id}")).contains("cmd=eval")
+        });
+        let kill = kill.replace("{id}", &id).replace("{address}", &address);
+        until(&kill, || ["OK", "1"].contains(&admin.call(&kill).as_str()));
+        assert!(victim.receive().is_none_or(|reply| reply.contains("killed")));
+        admin.check(&[("EXISTS k", ":0")]);
+    }
 }
 
 #[test]

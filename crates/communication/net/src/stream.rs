@@ -42,6 +42,7 @@ impl Stream {
     }
 
     /// The common name in the certificate that the peer has presented, and that has been verified.
+    /// It is empty unless the certificate has exactly one.
     pub fn peer_name(&self) -> Option<String> {
         if let Self::Tls(stream) = self { stream.peer_name() } else { None }
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use bytes::Bytes;
 use receipts::SessionId;
 use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Reply, Session as ClientSession, is_refusal};
@@ -34,6 +35,10 @@ pub struct ShardSession {
     pub is_reply_limit_assumed: bool,
     /// Whether that router accepts replies out of turn.
     pub numbers_replies: bool,
+    /// Whether that router accepts the reports of scripts.
+    pub wants_reports: bool,
+    /// The pattern of the keys whose writes it wants in them.
+    pub audited_keys: Option<Bytes>,
     /// The size of the largest request that the connection has room to park, in bytes.
     pub parking_bytes: usize,
     /// The session under which that router's writes get receipts, once it has opened one.
@@ -65,6 +70,8 @@ impl ShardSession {
             max_reply_bytes: usize::MAX,
             is_reply_limit_assumed: false,
             numbers_replies: false,
+            wants_reports: false,
+            audited_keys: None,
             parking_bytes: 0,
             receipts: None,
             n_requests: 0,
@@ -119,6 +126,9 @@ impl ShardSession {
         self.max_reply_bytes = hello.reply_limit();
         self.is_reply_limit_assumed = hello.max_reply_bytes.is_none();
         self.numbers_replies = hello.numbers_replies;
+        self.wants_reports = hello.audited_keys.is_some();
+        self.audited_keys =
+            hello.audited_keys.filter(|pattern| !pattern.is_empty()).map(Bytes::copy_from_slice);
         self.is_router = true;
     }
 

@@ -28,6 +28,7 @@ use commands::{CommandError, Growth};
 use planted::Bug;
 use resp::redis::{Reply, is_refusal};
 use ring::Point;
+use router_protocol::script_report::ScriptReport;
 use shell::clock::{since_boot, thread_time};
 use shell::rng::SplitMix64;
 use store::RecordKey;
@@ -107,6 +108,8 @@ pub struct Finished {
     pub messages: Vec<PubSubCommand>,
     /// The keys that the scripts of tracked requests have read, each with its request's index.
     pub tracked: Vec<(usize, RecordKey)>,
+    /// The [reports](Scripts::take_report) of the last runs, each with its request's index.
+    pub reports: Vec<(usize, Box<ScriptReport>)>,
 }
 
 /// One attempt at a batch. Its copies are valid for as long as the attempt holds its locks.
@@ -149,6 +152,7 @@ struct Run {
     reply_bytes: usize,
     /// See [`Scripts::has_undeclared_keys`].
     has_undeclared_keys: bool,
+    report: Option<Box<ScriptReport>>,
 }
 
 impl Rehearsal {
@@ -271,9 +275,11 @@ impl Rehearsal {
         let tracked =
             runs.flat_map(|(index, run)| run.tracked.iter().map(move |key| (index, key.clone())));
         let tracked = tracked.collect();
+        let runs = self.runs.iter_mut().enumerate();
+        let reports = runs.filter_map(|(index, run)| Some((index, run.report.take()?))).collect();
         let mut verdicts: Vec<_> = self.runs.into_iter().map_while(|run| run.verdict).collect();
         verdicts.resize(self.requests.len(), Verdict::Deferred);
-        self.staging.finish(verdicts, tracked)
+        self.staging.finish(verdicts, tracked, reports)
     }
 
     fn reply_bytes(&self) -> usize {
@@ -363,6 +369,7 @@ impl Rehearsal {
         view.touched = self.lists_touched.then(BTreeSet::new);
         let context = *request.context();
         scripts.start_request();
+        scripts.audit_keys(request.audited_keys.as_ref());
         let started = since_boot();
         let result = supervisor.check_client(context.client).and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
@@ -370,6 +377,7 @@ impl Rehearsal {
         let time = result.is_ok().then_some(time);
         if result.is_err() {
             self.staging.roll_back(start);
+            scripts.roll_back_report();
         }
         let reply_bytes = self.reply_bytes() + result.as_ref().map_or(0, Reply::n_bytes);
         let verdict = match result {
@@ -393,7 +401,8 @@ impl Rehearsal {
             self.defer_pipeline(index);
         }
         let has_undeclared_keys = scripts.has_undeclared_keys();
-        Run { verdict, misses, time, tracked, touched, start, reply_bytes, has_undeclared_keys }
+        let run = Run { verdict, misses, time, tracked, touched, start, ..Run::default() };
+        Run { reply_bytes, has_undeclared_keys, report: scripts.take_report(), ..run }
     }
 
     /// Ends the batch before the next request of the client whose request at `index` was refused.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
 use commands::{CommandError, Growth};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
@@ -92,6 +93,8 @@ pub struct Request {
     execution_nanos: Nanos,
     /// The databases that the request may not grow.
     pub full_databases: Vec<FullDatabase>,
+    /// The pattern of the keys whose writes its scripts report.
+    pub audited_keys: Option<Bytes>,
 }
 
 impl Request {
@@ -114,6 +117,7 @@ impl Request {
             catalog: None,
             execution_nanos: Nanos::default(),
             full_databases: Vec::new(),
+            audited_keys: None,
         };
         if let Err(error) = request.parse_commands() {
             request.keys.clear();

@@ -1,5 +1,7 @@
 //! Shell. Runs scripts and functions in a transaction whose writes are staged.
 
+mod audit;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::slice;
@@ -10,16 +12,17 @@ use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{
-    CommandSpec, Denial, Id, Kind, Rules, check_key_length, lookup, missing_feature,
-    sorts_by_other_keys,
+    CommandSpec, Denial, Id, Kind, check_key_length, lookup, missing_feature, sorts_by_other_keys,
 };
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
 };
 use router_protocol::RangeRefusal;
+use router_protocol::script_report::ScriptReport;
 use scripting::{FunctionCall, Host, Interpreter, Script};
 use store::RecordKey;
 
+use self::audit::{Audit, Caller};
 use crate::backend::Backend;
 use crate::call::{Call, collect_keys};
 use crate::keyless::{constant_info, select, wait};
@@ -47,20 +50,25 @@ pub struct Scripts {
     /// Set while the request is a [trial](Self::start_trial).
     trial_limit: Option<Duration>,
     has_undeclared_keys: bool,
+    audit: Audit,
+}
+
+/// The keys that a script declares.
+struct DeclaredKeys<'a> {
+    keys: &'a [RecordKey],
+    /// The same keys, once they have to be searched and are too many for a linear search.
+    index: BTreeSet<&'a RecordKey>,
 }
 
 /// The state of one script invocation.
 struct Run<'a, B> {
     backend: &'a mut B,
-    declared_keys: &'a [RecordKey],
-    /// The same keys, once they have to be searched and are too many for a linear search.
-    declared_index: BTreeSet<&'a RecordKey>,
+    declared: DeclaredKeys<'a>,
     /// The database in which the script has started, and to which its declared keys belong.
     database: u8,
     limits: Limits,
     read_only: bool,
-    /// The ACL rules of the caller, unless a role says all about a script.
-    rules: Option<Arc<Rules>>,
+    caller: Caller<'a>,
     /// The time that is left if the script has a penalty or is on trial.
     own_limit: Duration,
     /// Why the script was aborted, if the cause lies outside the interpreter.
@@ -81,7 +89,26 @@ impl Scripts {
             used: Duration::ZERO,
             trial_limit: None,
             has_undeclared_keys: false,
+            audit: Audit::default(),
         }
+    }
+
+    /// Sets the pattern of the keys whose writes the next scripts report.
+    #[inline]
+    pub fn audit_keys(&mut self, pattern: Option<&Bytes>) {
+        self.audit.keys = pattern.cloned();
+    }
+
+    /// Takes what the audit log needs to know about the scripts since the last call. A report may
+    /// be empty, if a script has needed the user's role and its context has none.
+    #[inline]
+    pub const fn take_report(&mut self) -> Option<Box<ScriptReport>> {
+        self.audit.report.take()
+    }
+
+    /// Removes the writes from that report, because the request has had no effect.
+    pub fn roll_back_report(&mut self) {
+        self.audit.report.iter_mut().for_each(|report| report.roll_back());
     }
 
     /// Starts a request, whose scripts share a time limit.
@@ -177,11 +204,10 @@ impl Scripts {
         let mut run = Run {
             database: backend.hash().database,
             backend,
-            declared_keys: keys,
-            declared_index: BTreeSet::new(),
+            declared: DeclaredKeys { keys, index: BTreeSet::new() },
             limits: Limits { max_reply_bytes, max_working_bytes, allows_prefix: false, ..limits },
             read_only,
-            rules,
+            caller: Caller::new(&mut self.audit, &script, rules),
             own_limit,
             aborted: None,
             refusal: None,
@@ -199,10 +225,11 @@ impl Scripts {
         if outcome.is_ok() && run.backend.hash().database != run.database {
             run.backend.select(run.database)?;
         }
-        self.has_undeclared_keys |= run.has_undeclared_keys;
+        let Run { aborted, refusal, has_undeclared_keys, .. } = run;
+        self.has_undeclared_keys |= has_undeclared_keys;
         let result = match outcome {
             // The script has not handled the refusal, and must not be applied in part.
-            Ok(Reply::Error(text)) if run.refusal.is_some_and(|it| text.starts_with(&*it)) => {
+            Ok(Reply::Error(text)) if refusal.is_some_and(|it| text.starts_with(&*it)) => {
                 Err(CommandError::Refused(text))
             }
             // Without the prefix, a router would take this for a refusal and resend the script.
@@ -210,7 +237,7 @@ impl Scripts {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }
             Ok(reply) => Ok(reply),
-            Err(text) => match run.aborted.unwrap_or_else(|| CommandError::limit(text)) {
+            Err(text) => match aborted.unwrap_or_else(|| CommandError::limit(text)) {
                 CommandError::Limit(_) if self.used >= trial_limit => {
                     Err(CommandError::Interrupted)
                 }
@@ -218,7 +245,7 @@ impl Scripts {
                 error => Err(error),
             },
         };
-        result.map_err(|it| if run.has_undeclared_keys { it.with_undeclared_keys() } else { it })
+        result.map_err(|it| if has_undeclared_keys { it.with_undeclared_keys() } else { it })
     }
 }
 
@@ -253,9 +280,10 @@ impl<B: Backend> Host for Run<'_, B> {
         Some(self.own_limit.min(self.backend.max_time()))
     }
 
-    fn allows(&self, command: &Command) -> Option<bool> {
-        let (rules, spec) = (self.rules.as_ref()?, lookup(command.name())?);
-        Some(rules.check(spec, command, self.backend.hash().database).is_ok())
+    fn allows(&mut self, command: &Command) -> Option<bool> {
+        let spec = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal)?;
+        let database = self.backend.hash().database;
+        Some(self.caller.check(self.backend.context(), (spec, command), database).is_ok())
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {
@@ -282,14 +310,23 @@ impl<'a, B: Backend> Run<'a, B> {
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
-        if let Some(rules) = &self.rules {
-            rules.check(spec, command, self.backend.hash().database).map_err(denied)?;
+        if let Some(rights) = &self.caller.with_rules
+            && let Err(denial) = rights.rules().check(spec, command, self.backend.hash().database)
+        {
+            return Err(self.reject(spec, command, denied(denial).into()));
         }
         match spec.id {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
-            Id::Select => return select(spec, command, self.backend, self.limits),
+            Id::Select => {
+                let selected = select(spec, command, self.backend, self.limits);
+                let is_confined = self.backend.context().databases.is_some();
+                return match selected {
+                    Err(error) if is_confined => Err(self.reject(spec, command, error)),
+                    selected => selected,
+                };
+            }
             Id::Info => return Ok(constant_info(command)),
             Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {
@@ -297,15 +334,9 @@ impl<'a, B: Backend> Run<'a, B> {
                 self.backend.check_limits()?;
                 return self.backend.list(spec.id, command, self.limits);
             }
-            _ => check_allowed(spec)?,
+            _ => {}
         }
-        if self.read_only && spec.has_effects() {
-            return Err("ERR Write commands are not allowed from read-only scripts.".into());
-        }
-        if let Some(own) = self.backend.context().databases {
-            spec.check_confinement(command, own.set, self.backend.hash().database)
-                .map_err(Denial::into_error)?;
-        }
+        self.check(spec, command).map_err(|error| self.reject(spec, command, error))?;
         let reply = if spec.kind == Kind::PubSub {
             self.backend.publish(spec.id, command, self.limits)
         } else {
@@ -315,21 +346,50 @@ impl<'a, B: Backend> Run<'a, B> {
             if self.read_only && !self.has_undeclared_keys && matches!(keys, Cow::Owned(_)) {
                 self.has_undeclared_keys = !self.declares(call);
             }
-            self.backend.admit(call, self.declared_keys.first())?;
-            self.backend.run(call, self.limits)
+            self.backend.admit(call, self.declared.keys.first())?;
+            let reply = self.backend.run(call, self.limits);
+            if self.caller.audits_keys() && spec.kind == Kind::Write && reply.is_ok() {
+                let is_declared = |key: &RecordKey| self.declared.contains(key);
+                self.caller.record_write(self.backend.context(), call, is_declared);
+            }
+            reply
         };
         self.backend.check_limits()?;
         reply
     }
 
+    /// Checks that this script may use keys or channels with such a call.
+    #[inline]
+    fn check(&self, spec: &CommandSpec, command: &Command) -> Result<(), CommandError> {
+        check_allowed(spec)?;
+        if self.read_only && spec.has_effects() {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if let Some(own) = self.backend.context().databases {
+            spec.check_confinement(command, own.set, self.backend.hash().database)
+                .map_err(Denial::into_error)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the error for a call that may not run, and reports it if it is forbidden.
+    #[cold]
+    fn reject(
+        &mut self,
+        spec: &CommandSpec,
+        command: &Command,
+        error: CommandError,
+    ) -> CommandError {
+        if spec.kind != Kind::Internal {
+            let database = self.backend.hash().database;
+            self.caller.record_rejection(self.backend.context(), (spec, command), database);
+        }
+        error
+    }
+
     /// Whether a call uses only declared keys.
     fn declares(&mut self, Call { command, spec, keys }: Call<'_>) -> bool {
-        let (declared, index) = (self.declared_keys, &mut self.declared_index);
-        if declared.len() > MAX_SEARCHED_KEYS && index.is_empty() {
-            index.extend(declared);
-        }
-        keys.iter()
-            .all(|key| if index.is_empty() { declared.contains(key) } else { index.contains(key) })
+        keys.iter().all(|key| self.declared.contains(key))
             && !(spec.id == Id::SortRo && sorts_by_other_keys(command))
     }
 
@@ -343,10 +403,10 @@ impl<'a, B: Backend> Run<'a, B> {
         if spec.has_one_key()
             && hash.database == self.database
             && let Some(name) = command.arg(1)
-            && let Some(first) = self.declared_keys.first()
+            && let Some(first) = self.declared.keys.first()
         {
             check_key_length(name).map_err(CommandError::limit)?;
-            let mut searched = self.declared_keys.iter().take(MAX_SEARCHED_KEYS);
+            let mut searched = self.declared.keys.iter().take(MAX_SEARCHED_KEYS);
             return Ok(match searched.find(|key| key.key() == name) {
                 Some(key) => Cow::Borrowed(slice::from_ref(key)),
                 None => Cow::Owned(vec![first.sibling(hash, name)]),
@@ -355,6 +415,18 @@ impl<'a, B: Backend> Run<'a, B> {
         let mut keys = Vec::new();
         collect_keys(command, spec, hash, &mut keys)?;
         Ok(Cow::Owned(keys))
+    }
+}
+
+impl DeclaredKeys<'_> {
+    fn contains(&mut self, key: &RecordKey) -> bool {
+        if self.keys.len() <= MAX_SEARCHED_KEYS {
+            return self.keys.contains(key);
+        }
+        if self.index.is_empty() {
+            self.index.extend(self.keys);
+        }
+        self.index.contains(key)
     }
 }
 

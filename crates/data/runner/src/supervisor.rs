@@ -68,17 +68,22 @@ impl Source {
         if matches!(self, Self::Path(_)) { "path" } else { "script" }
     }
 
-    fn describe(&self) -> String {
+    fn name(&self) -> String {
         match self {
-            Self::Script(text) => format!("the script {}", script_sha(text)),
-            Self::Path(text) => format!("the JSON path {}", script_sha(text)),
+            Self::Script(text) | Self::Path(text) => script_sha(text),
             Self::Function(name) => {
-                format!(
-                    "the function {}",
-                    name.get(..MAX_NAME_BYTES).unwrap_or(name).escape_ascii()
-                )
+                name.get(..MAX_NAME_BYTES).unwrap_or(name).escape_ascii().to_string()
             }
         }
+    }
+
+    fn describe(&self) -> String {
+        let kind = match self {
+            Self::Script(_) => "script",
+            Self::Path(_) => "JSON path",
+            Self::Function(_) => "function",
+        };
+        format!("the {kind} {}", self.name())
     }
 }
 
@@ -126,11 +131,13 @@ impl Supervisor {
     pub fn start_command(&self, user: u32, name: &'static str) -> Duration {
         let now = since_boot();
         self.state.lock().command = Some((user, name, now));
+        shell::busy::set_in_shard_command(true);
         now
     }
 
     /// Records the end of the command that has `started`, and returns its duration.
     pub fn finish_command(&self, started: Duration) -> Duration {
+        shell::busy::set_in_shard_command(false);
         let now = since_boot();
         let duration = now.saturating_sub(started);
         let mut state = self.state.lock();
@@ -259,6 +266,13 @@ impl RunningScript<'_> {
         }
         let is_cut_short = limit < max_time && used >= limit && !is_killed;
         if is_cut_short { penalty_error(self.noun, "was aborted") } else { error }
+    }
+
+    /// The script's SHA-1 digest, or the function's name.
+    pub(crate) fn name(&self) -> String {
+        let scripts = &self.supervisor.state.lock().scripts;
+        let own = scripts.iter().find(|it| self.is(&it.2));
+        own.map(|(_, source, _)| source.name()).unwrap_or_default()
     }
 
     fn is(&self, progress: &Arc<Progress>) -> bool {

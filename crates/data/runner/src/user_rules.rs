@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::Rules;
+use resp::commands::{Rights, Rules};
 
 /// The maximum total size of the texts whose rules are kept, in bytes.
 const MAX_CACHED_BYTES: usize = 256 << 10;
@@ -20,19 +20,19 @@ pub fn attach_rules(call: &Command, rules: &[u8]) -> Command {
 /// Rules that have been parsed, by their text.
 #[derive(Debug, Default)]
 pub(crate) struct RulesCache {
-    rules: BTreeMap<Vec<u8>, Arc<Rules>>,
+    rules: BTreeMap<Vec<u8>, Arc<Rights>>,
     n_bytes: usize,
 }
 
 impl RulesCache {
-    /// Returns the rules that are attached to `call`.
-    pub(crate) fn of(&mut self, call: &Command) -> Result<Arc<Rules>, CommandError> {
+    /// Returns the rights for the rules that are attached to `call`.
+    pub(crate) fn of(&mut self, call: &Command) -> Result<Arc<Rights>, CommandError> {
         let text = call.arg(call.len().saturating_sub(1)).unwrap_or_default();
         if let Some(rules) = self.rules.get(text) {
             return Ok(Arc::clone(rules));
         }
         let rules = str::from_utf8(text).ok().and_then(|text| Rules::parse(text).ok());
-        let rules = Arc::new(rules.ok_or(
+        let rules = Arc::new(rules.map(Rights::with_rules).ok_or(
             "NOPERM this shard cannot read the user's rules; try again once it has been upgraded",
         )?);
         if self.n_bytes > MAX_CACHED_BYTES {
@@ -54,7 +54,7 @@ mod tests {
         let mut cache = RulesCache::default();
         for number in 0..2 * MAX_CACHED_BYTES / ENTRY_BYTES {
             let rules = cache.of(&call(&format!("~{number}"))).expect("rules");
-            assert_eq!(rules.root().describe_keys(), format!("~{number}"));
+            assert_eq!(rules.rules().root().describe_keys(), format!("~{number}"));
             assert!(cache.rules.len() <= 1 + MAX_CACHED_BYTES / ENTRY_BYTES);
         }
         assert!(cache.of(&call("+@all -future")).is_err());

@@ -38,9 +38,9 @@ pub trait Host {
     /// An `Err` aborts the script, and holds the text of the error reply.
     fn call(&mut self, command: Command) -> Result<Reply, String>;
 
-    /// For `redis.acl_check_cmd`, whether the caller may run `command`. `None` if the caller has a
-    /// role instead of rules.
-    fn allows(&self, _command: &Command) -> Option<bool> {
+    /// For `redis.acl_check_cmd`, whether the caller may run `command`, even if no script can.
+    /// `None` if the command is unknown.
+    fn allows(&mut self, _command: &Command) -> Option<bool> {
         None
     }
 

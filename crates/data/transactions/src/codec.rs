@@ -111,14 +111,14 @@ macro_rules! struct_codec {
             }
         }
     };
-    ($type:ty { $($field:ident),* }) => {
+    ($type:ty { $($field:ident),* } $(without $omitted:ident)?) => {
         impl Codec for $type {
             fn write(&self, out: &mut impl Sink) {
                 $(self.$field.write(out);)*
             }
 
             fn read(input: &mut Bytes) -> Option<Self> {
-                Some(Self { $($field: Codec::read(input)?),* })
+                Some(Self { $($field: Codec::read(input)?,)* $($omitted: None)? })
             }
         }
     };

@@ -175,6 +175,7 @@ struct_codec!(Receipts { session, floor, shards });
 struct_codec!(Answer { number, stamp, status, nominations });
 struct_codec!(Executed { reply, cost });
 struct_codec!(OwnDatabases { set, has_private_channels });
+// Release 0.6.0 could not read the role, so a script that needs it returns to its own router.
 struct_codec!(RequestContext {
     database,
     user,
@@ -185,7 +186,7 @@ struct_codec!(RequestContext {
     is_tracked,
     is_bulk,
     has_script_rules
-});
+} without role);
 
 impl Codec for PubSubCommand {
     fn write(&self, out: &mut impl Sink) {

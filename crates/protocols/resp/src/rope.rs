@@ -94,6 +94,40 @@ impl Rope {
             .or_else(|| splice(&[self.pieces().concat().into()], replacements));
         pieces.map_or(self, Self::Pieces)
     }
+
+    /// The elements of an array that are errors, with their ascending indexes. Any other reply has
+    /// none.
+    pub fn error_elements(&self) -> Vec<(usize, Bytes)> {
+        if !self.start().starts_with(b"*") {
+            return Vec::new();
+        }
+        find_errors(self.pieces())
+            .or_else(|| find_errors(&[self.pieces().concat().into()]))
+            .unwrap_or_default()
+    }
+}
+
+/// Returns `None` unless each piece consists of whole elements.
+fn find_errors(pieces: &[Bytes]) -> Option<Vec<(usize, Bytes)>> {
+    let (mut errors, mut index) = (Vec::new(), 0);
+    // How many nested values precede the element with this index. `None` before the header.
+    let mut n_skipped: Option<u64> = None;
+    for mut rest in pieces.iter().cloned() {
+        while !rest.is_empty() {
+            let Element { size, values } = read_element(&rest, &mut 0).ok()??;
+            let element = rest.split_to(size);
+            n_skipped = Some(match n_skipped {
+                None => 0,
+                Some(0) => {
+                    errors.extend(element.starts_with(b"-").then_some((index, element)));
+                    index += 1;
+                    values.unwrap_or(0)
+                }
+                Some(n_left) => (n_left - 1).checked_add(values.unwrap_or(0))?,
+            });
+        }
+    }
+    Some(errors)
 }
 
 /// Returns `None` unless each piece consists of whole elements.

@@ -1,6 +1,6 @@
 //! Pure. Who has sent a request, and with which settings (ADR 71).
 
-use resp::commands::{CommandSpec, Id};
+use resp::commands::{CommandSpec, Id, Role};
 use resp::redis::OwnDatabases;
 
 /// A client's identity and settings at the time when a router accepted its command.
@@ -17,6 +17,9 @@ pub struct RequestContext {
     pub user: u32,
     /// The ID of the client, or 0 if it is unknown.
     pub client: u64,
+    /// The user's role, which only scripts need. It is unknown in the part of a unit, on a nominee,
+    /// in a marked read, and if a router of release 0.6.0 has sent the request.
+    pub role: Option<Role>,
     /// The databases to which the user is confined.
     pub databases: Option<OwnDatabases>,
     /// Whether the client has turned on CLIENT NO-TOUCH.
@@ -39,6 +42,7 @@ impl RequestContext {
             database,
             user: 0,
             client: 0,
+            role: None,
             databases: None,
             is_no_touch: false,
             is_no_loop: false,

@@ -1,12 +1,15 @@
-//! Pure. The push message with which a shard says how long the next reply took to execute (ADR 64).
+//! Pure. The push messages with which a shard says how long the next reply took to execute (ADR
+//! 64), and what its scripts have done (ADR 86).
 //!
-//! It precedes only replies to requests with a [`Header`](crate::Header).
+//! They precede only replies to requests with a [`Header`](crate::Header).
 
 use std::time::Duration;
 
 use bytes::BytesMut;
 use resp::encode;
 use resp::redis::parse_integer;
+
+use crate::script_report::ScriptReport;
 
 /// Each request that takes this long is reported. The others are sampled.
 pub const MIN_REPORTED_TIME: Duration = Duration::from_micros(100);
@@ -15,6 +18,34 @@ pub const MIN_REPORTED_TIME: Duration = Duration::from_micros(100);
 pub const SAMPLING_INTERVAL: u32 = 127;
 
 const START: &[u8] = b">2\r\n$8\r\nEXECUTED\r\n";
+const REPORT_START: &[u8] = b">2\r\n$7\r\nSCRIPTS\r\n";
+
+/// What a shard tells a router about a request, besides its reply.
+#[derive(Debug, Default)]
+pub struct Execution {
+    /// Set if the request was long, or is a sample.
+    pub time: Option<ExecutionTime>,
+    /// Set if its scripts have done something for the audit log.
+    pub report: Option<Box<ScriptReport>>,
+}
+
+impl Execution {
+    /// Writes a message for each field. The report is JSON, and only for a router that
+    /// [asks for it](crate::Hello::audited_keys).
+    pub fn encode(self, out: &mut BytesMut, wants_report: bool) {
+        self.time.into_iter().for_each(|time| time.encode(out));
+        if let Some(report) = self.report.filter(|_| wants_report) {
+            out.extend_from_slice(REPORT_START);
+            encode::bulk(out, &serde_json::to_vec(&report).expect("a report is valid JSON"));
+        }
+    }
+
+    /// Parses the message with a report. Returns `None` for any other frame.
+    pub fn parse_report(frame: &[u8]) -> Option<Box<ScriptReport>> {
+        let mut lines = frame.strip_prefix(REPORT_START)?.splitn(2, |byte| *byte == b'\n');
+        serde_json::from_slice(lines.nth(1)?).ok()
+    }
+}
 
 /// The time for which a request has occupied its shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,10 +18,10 @@ const fn version(numbers_replies: bool) -> u8 {
 
 /// The handshake, in which a router authenticates and identifies the shard that it expects:
 /// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> <token> RESP3 TXN <value bytes> MICROS <version>
-/// [<reply bytes> [<term>]]`
+/// [<reply bytes> [<term> [<audited keys>]]]`
 ///
-/// An empty token means no token. Release 0.5.0 expects the three words, and omits the numbers in
-/// brackets. Release 0.6.0 omits and ignores the term.
+/// An empty token means no token. Release 0.5.0 expects the three words, and omits the arguments in
+/// brackets. Release 0.6.0 omits and ignores the last two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster ID from the ring document.
@@ -40,6 +40,9 @@ pub struct Hello<'a> {
     /// The highest Raft term that the router has seen for the shard, or 0. A leader with a lower
     /// one serves nothing until a quorum has confirmed it.
     pub term: u64,
+    /// Set if the router accepts the [reports](crate::script_report) of scripts. They list the
+    /// writes to the keys that match this pattern, unless it is empty.
+    pub audited_keys: Option<&'a [u8]>,
 }
 
 impl<'a> Hello<'a> {
@@ -53,7 +56,8 @@ impl<'a> Hello<'a> {
             [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation, token];
         let rest = ["RESP3", "TXN", &value_limit, "MICROS", &version];
         let rest = rest.into_iter().chain(later.iter().flatten().map(String::as_str));
-        Command::new(&Vec::from_iter(identity.into_iter().chain(rest.map(str::as_bytes))))
+        let rest = rest.map(str::as_bytes).chain(self.audited_keys.filter(|_| later.is_some()));
+        Command::new(&Vec::from_iter(identity.into_iter().chain(rest)))
     }
 
     /// Parses the command. Returns `None` unless it is a handshake from a router of release 0.5.0
@@ -71,6 +75,7 @@ impl<'a> Hello<'a> {
             max_reply_bytes: number(11),
             numbers_replies: number(10)? >= NUMBERED_VERSION.into(),
             term: command.arg(12).and_then(parse_number).unwrap_or(0),
+            audited_keys: command.arg(13),
         })
     }
 

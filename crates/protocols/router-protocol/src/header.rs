@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 
 use bytes::{Buf as _, BytesMut};
 use resp::CommandDecoder;
+use resp::commands::Role;
 use resp::redis::OwnDatabases;
 use ring::{DatabaseSet, Point};
 
@@ -36,6 +37,11 @@ const SCRIPT_RULES: u8 = 1 << 5;
 const WANTS_MARK: u8 = 1 << 6;
 /// Unlike the others, this flag lengthens the header, so it needs `Feature::MarkedRuns`.
 const SINCE: u8 = 1 << 7;
+
+// A request without a mark has the user's role in two flags that only marked reads need.
+const READER: u8 = REPEAT;
+const WRITER: u8 = WANTS_MARK;
+const ADMIN: u8 = READER | WRITER;
 
 /// Everything that a shard needs to know about a request, apart from its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +118,7 @@ impl Header {
             database,
             user,
             client,
+            role,
             databases,
             is_no_touch,
             is_no_loop,
@@ -129,6 +136,15 @@ impl Header {
             | flag(is_no_loop, NO_LOOP)
             | flag(is_no_touch, NO_TOUCH)
             | confinement;
+        let shared_flags = match role {
+            _ if self.is_marked || self.since.is_some() => {
+                flag(self.is_repeat, REPEAT) | flag(self.wants_mark, WANTS_MARK)
+            }
+            None | Some(Role::Monitor) => 0,
+            Some(Role::Read) => READER,
+            Some(Role::Write) => WRITER,
+            Some(Role::Admin) => ADMIN,
+        };
         let mut bytes = [0; HEADER_BYTES];
         bytes[..3].copy_from_slice(&[MARKER, flags, database]);
         bytes[3..5].copy_from_slice(&databases.to_le_bytes());
@@ -137,11 +153,10 @@ impl Header {
         bytes[17..33].copy_from_slice(&self.point.0.to_le_bytes());
         bytes[33] = flag(self.has_documents, DOCUMENTS)
             | flag(self.is_marked, MARKED)
-            | flag(self.is_repeat, REPEAT)
             | flag(is_tracked, TRACKED)
             | flag(is_bulk, BULK)
             | flag(has_script_rules, SCRIPT_RULES)
-            | flag(self.wants_mark, WANTS_MARK)
+            | shared_flags
             | flag(self.since.is_some(), SINCE);
         bytes
     }
@@ -174,11 +189,19 @@ impl Header {
             (Some(NonZeroU64::new(u64::from_le_bytes(*mark)).unwrap_or(NonZeroU64::MIN)), rest)
         };
         *input = rest;
+        let mark_flags = if more_flags & (MARKED | SINCE) == 0 { 0 } else { more_flags };
+        let role = match (more_flags ^ mark_flags) & ADMIN {
+            0 => None,
+            READER => Some(Role::Read),
+            WRITER => Some(Role::Write),
+            _ => Some(Role::Admin),
+        };
         Some(Self {
             context: RequestContext {
                 database,
                 user: u32::from_le_bytes(*user),
                 client: u64::from_le_bytes(*client),
+                role,
                 databases: has(CONFINED).then_some(databases),
                 is_no_touch: has(NO_TOUCH),
                 is_no_loop: has(NO_LOOP),
@@ -193,9 +216,9 @@ impl Header {
             is_alone: has(ALONE),
             has_documents: more_flags & DOCUMENTS != 0,
             is_marked: more_flags & MARKED != 0,
-            is_repeat: more_flags & REPEAT != 0,
+            is_repeat: mark_flags & REPEAT != 0,
             since,
-            wants_mark: more_flags & WANTS_MARK != 0,
+            wants_mark: mark_flags & WANTS_MARK != 0,
         })
     }
 }
@@ -230,6 +253,7 @@ mod tests {
             database: 3,
             user: 5,
             client: 7,
+            role: None,
             databases,
             is_no_touch: true,
             is_no_loop: true,
@@ -265,6 +289,17 @@ mod tests {
             [full(), marked, bulk, Header { has_digests: true, is_independent: true, ..other }]
         {
             assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
+        }
+    }
+
+    #[test]
+    fn the_role_never_looks_like_the_flags_of_a_marked_read() {
+        for (role, flags) in Role::WITH_KEYS.into_iter().zip([0x04, 0x40, 0x44]) {
+            let anonymous = RequestContext::anonymous(0);
+            let header = Header::new(RequestContext { role: Some(role), ..anonymous });
+            assert_eq!(header.encode()[HEADER_BYTES - 1], flags);
+            assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
+            assert_eq!(header.with_mark(9).encode(), Header::new(anonymous).with_mark(9).encode());
         }
     }
 

@@ -26,6 +26,7 @@ pub mod legacy;
 pub mod listing;
 pub mod marked;
 pub mod overtaking;
+pub mod script_report;
 pub mod settings;
 pub mod wakeup;
 pub mod workload;

@@ -27,7 +27,13 @@ fn sent(reply: &Reply) -> Bytes {
 fn handshakes_round_trip() {
     for (token, max_reply_bytes, numbers_replies, term, expected) in [
         (None, None, false, 0, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
-        (Some(&b"t"[..]), Some(8), true, 9, "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 6 8 9"),
+        (
+            Some(&b"t"[..]),
+            Some(8),
+            true,
+            9,
+            "RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 6 8 9 p*",
+        ),
     ] {
         let hello = Hello {
             cluster: b"c",
@@ -37,6 +43,7 @@ fn handshakes_round_trip() {
             max_reply_bytes,
             numbers_replies,
             term,
+            audited_keys: numbers_replies.then_some(&b"p*"[..]),
         };
         assert_eq!(hello.reply_limit(), max_reply_bytes.unwrap_or(24 << 20));
         assert_eq!(text(&hello.command()), expected);

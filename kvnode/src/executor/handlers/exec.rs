@@ -88,6 +88,7 @@ fn run_unless_changed(
     let max_logged_bytes = state.limits.max_logged_bytes();
     let keyed = queued.iter().filter(|(_, spec, _)| spec.keys.first > 0);
     let mut has_started = false;
+    scripts.audit_keys(session.audited_keys.as_ref());
     let Finished { result, depends_on } = transact(
         state,
         scripts,

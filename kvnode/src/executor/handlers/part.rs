@@ -262,11 +262,7 @@ fn stage_part(
         let started = (!is_quick(call.spec.id, call.command))
             .then(|| metrics.supervisor.start_command(context.user, call.spec.name));
         let result = if is_script {
-            scripts.start_trial(MAX_SCRIPT_TIME);
-            ShardBackend::with(&mut transaction, guards, Reach::Shard, |backend| {
-                backend.confine_to(call.keys);
-                scripts.run(call, backend, limits)
-            })
+            run_script(&mut transaction, guards, scripts, call, limits)
         } else if call.spec.id == Id::Publish {
             let broker = transaction.broker();
             messaging::stage(Id::Publish, call.command, context, broker, range_table, limits)
@@ -291,6 +287,23 @@ fn stage_part(
     let events = if is_large_vote { transaction.take_events() } else { Vec::new() };
     let writes = end_staging(transaction, part, result)?;
     Ok(Staged { results: replies.finish(), writes, events })
+}
+
+/// Runs a script on its declared keys. A vote has no place for a report, so one with a report
+/// escapes.
+fn run_script<'a>(
+    transaction: &'a mut Transaction<'_>,
+    guards: Guards<'a>,
+    scripts: &mut Scripts,
+    call: Call<'a>,
+    limits: Limits,
+) -> Result<Reply, NotRun> {
+    scripts.start_trial(MAX_SCRIPT_TIME);
+    let result = ShardBackend::with(transaction, guards, Reach::Shard, |backend| {
+        backend.confine_to(call.keys);
+        scripts.run(call, backend, limits)
+    });
+    if scripts.take_report().is_some() { Err(NotRun::Escaped) } else { result }
 }
 
 /// Checks that the replies of a part can be stored, unless they cannot be the only copy of data.

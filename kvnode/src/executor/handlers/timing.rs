@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use resp::Command;
 use resp::commands::Id;
-use router_protocol::execution::{ExecutionTime, MIN_REPORTED_TIME, SAMPLING_INTERVAL};
+use router_protocol::execution::{Execution, ExecutionTime, MIN_REPORTED_TIME, SAMPLING_INTERVAL};
+use router_protocol::script_report::ScriptReport;
 
 /// A larger command is never taken to be quick.
 const MAX_QUICK_BYTES: usize = 16 << 10;
@@ -14,7 +15,7 @@ const MAX_QUICK_BYTES: usize = 16 << 10;
 pub(in crate::executor) struct Stopwatch {
     /// The commands since the last sample.
     n_commands: u32,
-    pub(in crate::executor) report: Option<ExecutionTime>,
+    pub(in crate::executor) execution: Option<Execution>,
 }
 
 impl Stopwatch {
@@ -25,10 +26,14 @@ impl Stopwatch {
         self.n_commands >= SAMPLING_INTERVAL || !is_quick(id, command)
     }
 
+    /// Ends a measurement. A request with scripts is always measured, so their report goes here.
     #[inline]
-    pub(super) fn stop(&mut self, duration: Duration) {
+    pub(super) fn stop(&mut self, duration: Duration, report: Option<Box<ScriptReport>>) {
         let is_reported = self.n_commands >= SAMPLING_INTERVAL || duration >= MIN_REPORTED_TIME;
-        self.report = is_reported.then_some(ExecutionTime(duration));
+        if is_reported || report.is_some() {
+            let time = is_reported.then_some(ExecutionTime(duration));
+            self.execution = Some(Execution { time, report });
+        }
         self.n_commands %= SAMPLING_INTERVAL;
     }
 }

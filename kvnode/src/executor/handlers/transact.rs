@@ -100,6 +100,10 @@ pub(super) fn transact<'keys, T>(
     let commits = effects == Effects::Staged && result.is_ok();
     if commits {
         transaction.commit();
+    } else if effects == Effects::Staged {
+        scripts.roll_back_report();
+    } else if effects == Effects::Discarded {
+        drop(scripts.take_report());
     }
     let mut depends_on = transaction.depends_on();
     if effects != Effects::Direct {

@@ -79,11 +79,11 @@ impl Connection {
         if executor.has_open_writes() {
             self.thread.seal_soon();
         }
-        let time = executor.take_execution_time().filter(|_| header.is_some());
+        let execution = executor.take_execution().filter(|_| header.is_some());
         drop(executor);
         let Some((reply, batch)) = finished else { return false };
-        if let Some(time) = time {
-            self.output.push(0, 0, |out| time.encode(out));
+        if let Some(execution) = execution {
+            self.output.push(0, 0, |out| execution.encode(out, self.session.wants_reports));
         }
         self.push_number(number, batch);
         self.push_bare_reply(reply, batch);

@@ -155,11 +155,12 @@ impl Connection {
         } else if executor.has_open_writes() {
             thread.seal_soon();
         }
-        if let Some(time) = executor.take_execution_time()
+        if let Some(execution) = executor.take_execution()
             && let CommandOutcome::Reply(_, batch) = outcome
             && self.session.header.is_some()
         {
-            self.output.push(batch, executor.released_batch(), |out| time.encode(out));
+            let encode = |out: &mut _| execution.encode(out, self.session.wants_reports);
+            self.output.push(batch, executor.released_batch(), encode);
         }
         // A held or queued command would run before those in the input.
         if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {

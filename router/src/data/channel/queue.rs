@@ -12,7 +12,7 @@ use bytes::Bytes;
 use receipts::{RouterSession, SessionId};
 use ring::{Point, RingRange};
 use router_protocol::Header;
-use router_protocol::execution::ExecutionTime;
+use router_protocol::execution::Execution;
 use router_protocol::overtaking::Answered;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ pub(crate) struct Queue<T> {
     /// How many of the pending requests the next reply overtakes.
     n_overtaken: usize,
     /// What the shard has reported for the next reply.
-    pub(crate) execution_time: Option<ExecutionTime>,
+    pub(crate) execution: Option<Execution>,
     /// The start of the reply timeout. It restarts when input arrives, when a request enters an
     /// empty queue, and when bytes of the oldest pending request are written.
     last_progress_at: Instant,
@@ -91,7 +91,7 @@ impl<T> Queue<T> {
             written_bytes: 0,
             n_queued: 0,
             n_overtaken: 0,
-            execution_time: None,
+            execution: None,
             last_progress_at: now,
             has_received_bye: false,
             session: None,

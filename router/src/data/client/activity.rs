@@ -1,5 +1,6 @@
 //! Shell. What a client has been doing, as CLIENT LIST and CLIENT INFO show it.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use resp::Command;
@@ -7,6 +8,8 @@ use resp::commands::{COMMANDS, CommandSpec, Id};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::data::client_slot::ClientSlot;
 
 /// The latest input and commands of a client.
 pub(crate) struct Activity {
@@ -16,11 +19,19 @@ pub(crate) struct Activity {
     last_subcommand: Option<(Id, &'static str)>,
     /// If the client is a monitor, the task that renews its leases.
     monitor: Option<AbortOnDropHandle<()>>,
+    /// What counts the client as connected. The task that serves it owns that.
+    pub(crate) slot: Weak<ClientSlot>,
 }
 
 impl Activity {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { last_input_at: now, last_command: None, last_subcommand: None, monitor: None }
+        Self {
+            last_input_at: now,
+            last_command: None,
+            last_subcommand: None,
+            monitor: None,
+            slot: Weak::new(),
+        }
     }
 
     /// Records a command together with its subcommand, if it has a known one.

@@ -91,6 +91,12 @@ impl ClientState {
             && self.is_settling()
     }
 
+    /// Whether the client can move now, although it has not planned to.
+    pub(crate) fn may_be_moved(&self) -> bool {
+        self.is_quiet()
+            && !matches!(self.departure, Departure::Postponed(until) if self.thread.now() < until)
+    }
+
     /// Takes a quiet client apart. What remains is a closed client, to which the worker may still
     /// have references.
     pub(crate) fn pack(&mut self) -> MovingClient {
@@ -109,6 +115,7 @@ impl ClientState {
             next_sequence: self.pipeline.sequence_of(0),
         };
         self.close();
+        self.departure = Departure::Moved;
         moving
     }
 }

@@ -12,7 +12,7 @@ use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::data::cancellation::{cancel_before_kill, cancel_on_shards};
+use crate::data::cancellation::cancel_on_shards;
 use crate::data::client::{Client, Connection, DeferredReply};
 use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
@@ -49,9 +49,8 @@ pub(super) fn kill_clients(command: &Command, session: &Session, worker: &Worker
     }
     let is_old_form = command.len() == 3;
     let is_unique = filter.is_unique();
-    let (caller, table) = (session.id(), worker.shared_table());
+    let caller = session.id();
     Ok(Box::pin(async move {
-        cancel_before_kill(&filter, caller, &table, &thread);
         let is_final = |response: &Response| is_unique && response.count > 0;
         let response = thread.revoke(Request::Kill { filter, caller }, is_final).await;
         let count = response.count;
@@ -66,9 +65,13 @@ pub(super) fn kill_clients(command: &Command, session: &Session, worker: &Worker
     }))
 }
 
-/// Plans SCRIPT KILL or FUNCTION KILL. Only an admin can kill the scripts of other users.
+/// Plans SCRIPT KILL or FUNCTION KILL. An admin kills the scripts of all users, and so does a user
+/// whose ACL rules allow the command. Other roles, and confined users, kill only their own.
 pub(super) fn kill_scripts(session: &Session, worker: &Worker) -> DeferredReply {
-    let user = (session.role() < Role::Admin).then(|| session.user_id());
+    let rights = session.rights();
+    let kills_all =
+        !rights.is_confined() && (rights.has_own_rules() || rights.role() == Role::Admin);
+    let user = (!kills_all).then(|| session.user_id());
     let thread = Rc::clone(&worker.thread);
     let on_shards =
         cancel_on_shards(Cancellation::Scripts { user }, &worker.table(), &thread.config);

@@ -30,6 +30,12 @@ const LONG_LOAD: &str = resp::refusal!(
 /// The database and the work for the shards, or an immediate reply.
 type Plan = Result<(u8, Work), Reply>;
 
+/// The role by which a script judges its caller, unless rules are attached to its call.
+#[inline]
+pub(super) fn role_of(rights: &Rights) -> Role {
+    if rights.is_unrestricted() { Role::Admin } else { rights.role() }
+}
+
 /// Plans one client's requests that may refer to scripts or functions.
 pub(super) struct ScriptResolver<'a> {
     thread: &'a Rc<Thread>,

@@ -254,9 +254,12 @@ impl<'a, 'batch> Attempt<'a, 'batch> {
             Box::pin(self.wait_for_clocks(&mut rehearsal)).await?;
         }
         let rehearsal_bytes = rehearsal.n_bytes();
-        let Finished { verdicts, writes, origins, messages, tracked } =
+        let Finished { verdicts, writes, origins, messages, tracked, reports } =
             rehearsal.finish(&mut hints.borrow_mut());
         self.record_writes(&writes);
+        for (index, report) in reports {
+            self.batch.entries[index].job.report.replace(Some(report));
+        }
         // The locks have yet to be confirmed, so no write can fall between the read and this.
         for (index, key) in tracked {
             self.batch.entries[index].job.track.iter().for_each(|track| track(key.key()));

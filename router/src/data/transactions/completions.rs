@@ -47,6 +47,7 @@ pub(super) fn finish(
         // A request behind an unfinished one has had no effect, and waits for its turn to fail.
         let is_next = unfinished.last().is_none_or(|earlier| earlier.client != entry.client);
         let Some(completion) = completion.filter(|_| is_next) else {
+            entry.job.report.take();
             unfinished.push(entry);
             continue;
         };

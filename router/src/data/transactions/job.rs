@@ -1,11 +1,12 @@
 //! Shell. A request in the transaction service, and the locks with which its next attempt starts.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
 use ring::{KeyHash, Point};
+use router_protocol::script_report::ScriptReport;
 use runner::Request;
 use shell::clock::since_boot;
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ use transactions::{LockMode, Priority};
 use super::cause::Cause;
 use super::scheduler::{Entry, MAX_UNIT_REPLY_BYTES, PATIENCE, Sharing};
 use super::{Track, Transactions};
+use crate::commands::script_history::Fingerprint;
 use crate::commands::spanning::DatabaseRequest;
 use crate::data::upstream::Destination;
 use crate::routing::table::ShardIndex;
@@ -74,6 +76,8 @@ pub(super) struct Job {
     pub(super) stands_back: bool,
     /// How many of its replies, or of their elements, may be long.
     pub(super) n_long_replies: usize,
+    /// What its scripts have reported in the current attempt.
+    pub(super) report: RefCell<Option<Box<ScriptReport>>>,
 }
 
 impl Job {
@@ -101,6 +105,7 @@ impl Job {
             is_delayed: false,
             stands_back: false,
             n_long_replies: 0,
+            report: RefCell::new(None),
         }
     }
 
@@ -115,6 +120,11 @@ impl Job {
     pub(super) fn writes(&self) -> bool {
         matches!(self.on_databases, Some(DatabaseRequest::Flush { .. }))
             || !self.request.is_read_only()
+    }
+
+    /// Identifies its scripts, if it has any.
+    pub(super) fn fingerprint(&self) -> Option<Fingerprint> {
+        Fingerprint::of(self.request.body().commands(), false)
     }
 
     /// All the keys that it is known to use.

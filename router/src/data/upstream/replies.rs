@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use resp::{PIECE_BYTES, ReplyDecoder};
-use router_protocol::execution::ExecutionTime;
+use router_protocol::execution::{Execution, ExecutionTime};
 use router_protocol::wakeup::Wakeup;
 use router_protocol::{BYE, RangeRefusal, overtaking};
 
 use super::incoming::{Incoming, Source};
 use super::{Destination, Upstream};
+use crate::audit::SUCCEEDED;
 use crate::data::channel::PendingRequest;
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
 use crate::shard_connection::unexpected_reply;
@@ -51,7 +52,9 @@ impl Upstream {
     fn on_notice(&self, notice: &[u8]) {
         let mut queue = self.channel.queue.borrow_mut();
         if let Some(time) = ExecutionTime::parse(notice) {
-            queue.execution_time = Some(time);
+            queue.execution.get_or_insert_default().time = Some(time);
+        } else if let Some(report) = Execution::parse_report(notice) {
+            queue.execution.get_or_insert_default().report = Some(report);
         } else if let Some(answered) = overtaking::parse_notice(notice) {
             queue.on_overtaking(answered);
         } else if let Some(Wakeup::Slot(slot)) = Wakeup::parse(notice) {
@@ -92,8 +95,14 @@ impl Upstream {
     fn deliver(&self, mut outcome: RequestOutcome) -> io::Result<()> {
         let mut queue = self.channel.queue.borrow_mut();
         let request = queue.pop().ok_or_else(unsolicited)?;
-        let time = queue.execution_time.take();
+        let execution = queue.execution.take();
         drop(queue);
+        let time = execution.and_then(|Execution { time, report }| {
+            if let Some((report, to)) = report.zip(request.destination.as_ref()) {
+                to.client.record_scripts(to.sequence, *report, SUCCEEDED);
+            }
+            time
+        });
         if let RequestOutcome::Reply(reply) = &outcome {
             let start = reply.start();
             let Some(to) = &request.destination else {

@@ -92,6 +92,7 @@ impl Cluster {
             ..world.config.clone()
         };
         config.options.metrics_user_names = true;
+        config.options.audit_keys = "*pay".to_owned();
         let nominees = [(); 4].map(|()| start_router(config.clone()));
         Self { nominees, config, _world: world, _dir: dir }
     }
@@ -188,8 +189,12 @@ impl<'a> Case<'a> {
     }
 
     fn n_forwards(&mut self) -> u64 {
+        self.statistic("ringkv_transaction_forwards:")
+    }
+
+    fn statistic(&mut self, prefix: &str) -> u64 {
         let info = self.admin.call("INFO stats");
-        let count = info.lines().find_map(|it| it.strip_prefix("ringkv_transaction_forwards:"));
+        let count = info.lines().find_map(|it| it.strip_prefix(prefix));
         count.expect("the field").parse().expect("a number")
     }
 
@@ -225,6 +230,22 @@ impl<'a> Case<'a> {
         let mut replies = Vec::from_iter(commands.iter().map(|_| client.reply()));
         self.was_routed &= (self.n_forwards() > before) == (self.route == Route::Forwarded);
         replies.pop().expect("a command")
+    }
+
+    /// Like [`Self::run`], for scripts that the audit log must know about. A nominee hands those
+    /// back, so only this router's figures may change.
+    pub(super) fn run_reported(&mut self, client: &mut Client, commands: &[&str]) -> String {
+        self.find_nominee();
+        let before = self.n_forwards();
+        self.send(client, commands);
+        let mut replies = Vec::from_iter(commands.iter().map(|_| client.reply()));
+        assert_eq!(self.n_forwards(), before, "a nominee has completed {commands:?}");
+        replies.pop().expect("a command")
+    }
+
+    /// The numbers of refused commands, keys and channels on the router of the rule's clients.
+    pub(super) fn n_refusals(&mut self) -> [u64; 3] {
+        ["cmd", "key", "channel"].map(|kind| self.statistic(&format!("acl_access_denied_{kind}:")))
     }
 
     pub(super) fn run(&mut self, client: &mut Client, commands: &[&str]) -> String {

@@ -36,7 +36,8 @@ impl TlsStream {
     }
 
     pub(super) fn peer_name(&self) -> Option<String> {
-        tls::common_name(self.0.get_ref().1.peer_certificates()?.first()?)
+        let certificate = self.0.get_ref().1.peer_certificates()?.first()?;
+        Some(tls::common_name(certificate).unwrap_or_default())
     }
 
     /// The name for which the client has asked, on the server's end.

@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 
 use commands::{Change, Growth};
 use ring::{PageRange, Point};
+use router_protocol::script_report::ScriptReport;
 use shell::rng::SplitMix64;
 use store::RecordKey;
 use transactions::{Origins, PubSubCommand, Write};
@@ -186,11 +187,19 @@ impl Staging {
         self,
         verdicts: Vec<Verdict>,
         tracked: Vec<(usize, RecordKey)>,
+        reports: Vec<(usize, Box<ScriptReport>)>,
     ) -> Finished {
         let attributed = self.writes.iter().filter(|(_, staged)| staged.origin != 0);
         let origins = Origins(attributed.map(|(key, it)| (key.point(), it.origin)).collect());
         let writes = self.writes.into_iter().map(|(key, it)| (key, it.write, it.growth));
-        Finished { verdicts, writes: writes.collect(), origins, messages: self.messages, tracked }
+        Finished {
+            verdicts,
+            writes: writes.collect(),
+            origins,
+            messages: self.messages,
+            tracked,
+            reports,
+        }
     }
 }
 

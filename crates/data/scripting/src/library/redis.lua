@@ -98,8 +98,6 @@ function redis.set_repl(...)
   end
 end
 
--- Shards know a user's rules, but not a role. For a role, this returns true for all known data
--- commands, and any other known command aborts the script.
 function redis.acl_check_cmd(...)
   local words = pack(...)
   if words.n == 0 then
@@ -110,15 +108,11 @@ function redis.acl_check_cmd(...)
       raise('Lua redis lib command arguments must be strings or integers')
     end
   end
-  local _, is_data_command = internal.is_data_command(words[1])
-  if is_data_command == nil then
+  local is_allowed = running.call_host(nil, words.n, words)
+  if is_allowed == nil then
     raise('Invalid command passed to redis.acl_check_cmd()')
   end
-  local is_allowed = running.call_host(nil, words.n, words)
-  if is_allowed ~= nil then
-    return is_allowed
-  end
-  return is_data_command or internal.unsupported('redis.acl_check_cmd for this command')
+  return is_allowed
 end
 
 function redis.replicate_commands()

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use mlua::{Lua, MultiValue, Table, Value};
-use resp::commands::{Kind, lookup};
 use resp::redis::{Reply, script_sha};
 use resp::{Command, CommandBuilder};
 
@@ -31,11 +30,6 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
         let text = call.string(1)?;
         call.meter.charge(text.as_bytes().len())?;
         Ok(script_sha(&text.as_bytes()))
-    })?;
-    // The result is nil for an unknown command.
-    internal.add("is_data_command", |call| {
-        let spec = lookup(&call.string(1)?.as_bytes());
-        Ok(spec.map(|spec| matches!(spec.kind, Kind::Read | Kind::Write)))
     })?;
     internal.add("log", |call| {
         let text = call.string(1)?;

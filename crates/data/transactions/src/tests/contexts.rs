@@ -24,6 +24,7 @@ const CONTEXT: RequestContext = RequestContext {
     is_tracked: true,
     is_bulk: true,
     has_script_rules: true,
+    role: None,
 };
 
 fn start(context: RequestContext) -> Message {

@@ -55,6 +55,7 @@ fn pubsub() -> impl Strategy<Value = PubSubCommand> {
             is_tracked,
             is_bulk,
             has_script_rules: user % 2 == 0,
+            role: None,
         };
         PubSubCommand { context, command }
     })

@@ -129,3 +129,12 @@ fn elements_are_replaced_wherever_the_pieces_end() {
         assert_eq!(rope.pieces().concat(), b"*4\r\n:1\r\n%1\r\n$1\r\nk\r\n*0\r\n*0\r\n+c\r\n");
     }
 }
+
+#[test]
+fn only_the_errors_of_the_outer_array_are_found_wherever_the_pieces_end() {
+    let reply = bytes::Bytes::from("*4\r\n-A\r\n*1\r\n-B\r\n$2\r\n-C\r\n-D\r\n");
+    for end in 1..reply.len() {
+        let rope = crate::Rope::Pieces(vec![reply.slice(..end), reply.slice(end..)]);
+        assert_eq!(rope.error_elements(), [(0, "-A\r\n".into()), (3, "-D\r\n".into())]);
+    }
+}

@@ -24,6 +24,8 @@ pub(crate) enum Departure {
     Planned,
     /// It has sent more instead, so its input is paused until this time.
     Forced(Instant),
+    /// The client is on another worker, and this is what it has left behind.
+    Moved,
 }
 
 impl Departure {
@@ -33,6 +35,7 @@ impl Departure {
         *self = match *self {
             Self::New(n_reads) if n_reads < MIN_READS => Self::New(n_reads + 1),
             Self::Postponed(until) if now < until => return,
+            Self::Moved => return,
             _ if !is_misplaced => Self::Unplanned,
             Self::New(_) | Self::Unplanned | Self::Postponed(_) => Self::Planned,
             Self::Forced(until) if now < until + PAUSE_INTERVAL => return,

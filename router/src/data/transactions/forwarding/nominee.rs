@@ -93,7 +93,8 @@ impl Transactions {
     }
 
     /// Whether a batch may commit with these results. If not, the forwarded requests that have lost
-    /// their lease, or whose replies are too large, will return to their origins.
+    /// their lease, whose replies are too large, or whose scripts have a report, will return to
+    /// their origins. Only those know the user, and can write the audit log.
     pub(in crate::data::transactions) fn may_commit(
         &self,
         entries: &[Entry<Job>],
@@ -111,7 +112,8 @@ impl Transactions {
             let free_bytes = free_bytes.get_or_insert_with(|| self.free_bytes());
             // Short replies always fit, because they replace their requests.
             let fits = n_bytes <= self.thread.allowance.get().max(*free_bytes);
-            if fits && self.ledger.borrow().may_commit(id, n_bytes, since_boot()) {
+            let has_report = run.iter().any(|entry| entry.job.report.borrow().is_some());
+            if fits && !has_report && self.ledger.borrow().may_commit(id, n_bytes, since_boot()) {
                 *free_bytes = free_bytes.saturating_sub(n_bytes);
             } else {
                 self.ledger.borrow_mut().withdraw(id);
