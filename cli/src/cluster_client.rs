@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::http::{HeaderValue, Method, Response};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use net::http::{HttpClient, base_url, is_https};
 use net::{Scope, Tls};
@@ -181,11 +180,7 @@ pub(crate) fn basic_authorization(user: &str, password: &Secret) -> Result<Heade
             "--user takes only a name; put the password in --password-file",
         ));
     }
-    let credentials = BASE64_STANDARD.encode([user.as_bytes(), b":", password.reveal()].concat());
-    let value = HeaderValue::try_from(format!("Basic {credentials}"));
-    let mut value = value.context("cannot encode the credentials")?;
-    value.set_sensitive(true);
-    Ok(value)
+    Ok(password.basic(user))
 }
 
 /// Validates the URL and removes its trailing slash.

@@ -14,7 +14,7 @@ use net::http::Security;
 use net::{StdListener, TcpListener};
 use resp::Command;
 use shard_api::quota::DatabaseLimits;
-use shard_api::{HostNames, Problem, ShardClient};
+use shard_api::{HostNames, Problem, ShardClient, UsersFile};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -79,6 +79,7 @@ struct Inner {
     browser: browser::Limits,
     readiness: Readiness,
     access: Access,
+    users_file: Option<UsersFile>,
     audited_keys: Option<KeyFilter>,
     audits_logins: bool,
     host_names: HostNames,
@@ -130,6 +131,7 @@ impl Api {
             browser: browser::Limits::new(config),
             readiness,
             access: config.access.clone(),
+            users_file: config.users.clone(),
             audited_keys: KeyFilter::new(&config.options.audit_keys),
             audits_logins: config.options.audit_logins,
             host_names: login::host_names(config),
@@ -222,9 +224,11 @@ pub(crate) async fn serve(
     }
     let security = api.0.security.clone();
     let token_route = shard_api::token_route(api.0.access.token.clone());
+    let users_route = shard_api::users_route(api.0.access.token.clone(), api.0.users_file.clone());
     let routes = routes()
         .into_router(api)
         .merge(token_route)
+        .merge(users_route)
         .fallback(|| async { HttpError::new(StatusCode::NOT_FOUND, "not found", NO_PATH) })
         .method_not_allowed_fallback(|| async {
             HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", NO_METHOD)

@@ -16,6 +16,7 @@ mod changes;
 mod channels;
 mod commands;
 mod confined;
+mod operator_user;
 mod routes;
 mod scripts;
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::http::header::HeaderValue;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use resp::redis::{DEFAULT_USER, PasswordCheck, User};
 use shell::text::{self, BOM, TextError};
 use subtle::ConstantTimeEq as _;
@@ -162,11 +163,21 @@ impl Secret {
 
     /// Returns the header value `Bearer <secret>`, marked as sensitive so that it is not logged.
     pub fn bearer(&self) -> HeaderValue {
-        let mut value = HeaderValue::from_bytes(&[b"Bearer ", &*self.0].concat())
-            .unwrap_or_else(|_| unreachable!("a secret has no control characters"));
-        value.set_sensitive(true);
-        value
+        sensitive(&[b"Bearer ", &*self.0].concat())
     }
+
+    /// Like [`Self::bearer`], for basic authentication as `user`.
+    pub fn basic(&self, user: &str) -> HeaderValue {
+        let credentials = BASE64_STANDARD.encode([user.as_bytes(), b":", &self.0].concat());
+        sensitive(format!("Basic {credentials}").as_bytes())
+    }
+}
+
+fn sensitive(authorization: &[u8]) -> HeaderValue {
+    let mut value = HeaderValue::from_bytes(authorization)
+        .unwrap_or_else(|_| unreachable!("a secret has no control characters"));
+    value.set_sensitive(true);
+    value
 }
 
 impl PartialEq for Secret {
