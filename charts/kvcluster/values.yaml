@@ -230,7 +230,7 @@ auth:
   existingSecret: ""
   # Name of a Secret with the key `users`, which has a line `NAME ROLE PASSWORD [PASSWORD]` for each
   # user. The roles are read, write and admin. The first two can be confined to databases, as in
-  # `write:1,2`.
+  # `write:1,2`. The operator adds its own admin, ringkv-operator.
   usersSecret: ""
   # Unless this is true, an upgrade fails if it opens the cluster, or omits values that name a Secret.
   allowRemoval: false

@@ -25,12 +25,13 @@ mod summary;
 mod supplied;
 #[cfg(test)]
 mod tests;
-mod users;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 
 use crd::names::Names;
 use crd::{RENEW_CERTIFICATES, condition_reasons as reason};
+use shard_api::Secret;
 use tls::{Mode, Reports, Scope, Settings};
 
 use self::record::{Record, Rollout};
@@ -94,6 +95,12 @@ pub(crate) struct Input<'a> {
     /// The responses to `GET /tls`, by pod UID. All were given after the TLS Secrets were last
     /// written.
     pub(crate) answers: &'a BTreeMap<String, Reports>,
+    /// The same for the routers' users, and the time when that file was last written.
+    pub(crate) user_answers: &'a BTreeMap<String, users::Answer>,
+    /// The routers' copy of the users in the previous reconcile, which outlives its deletion.
+    pub(crate) remembered_users: Option<&'a Data>,
+    /// The password that the operator's user gets if it needs a new one.
+    pub(crate) random_password: &'a Secret,
     /// Whether the cluster has no StatefulSet yet, and so no process to stay compatible with.
     pub(crate) is_new: bool,
     /// The internal mode in the status, which outlives the Secrets.
@@ -121,6 +128,7 @@ pub(crate) struct Decision {
     /// Describes the change that this decision starts.
     pub(crate) started: Option<String>,
     pub(crate) progress: Progress,
+    pub(crate) users: users::FollowUp,
     pub(crate) summary: Summary,
 }
 
@@ -147,8 +155,8 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
         let why = "the TLS Secrets are missing; asking the pods which mode they use".to_owned();
         let tls = Some(ConditionState::no(reason::PROGRESSING, &why));
         let summary = Summary { tls, ..Summary::default() };
-        let (secrets, settings, started) = Default::default();
-        return Ok(Decision { secrets, settings, blocker: Some(why), started, progress, summary });
+        let ((secrets, settings, started, users), blocker) = (Default::default(), Some(why));
+        return Ok(Decision { secrets, settings, blocker, started, progress, users, summary });
     }
     let record = Record::recover(input);
     let needs_repair = record.mounted().any(|(kind, data)| input.stored.get(&kind) != Some(&data));
@@ -176,8 +184,9 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
     let progress = Progress::of(Input { answers, ..input }, &record);
 
     let mut secrets = record.secrets(input.stored);
-    let (users, users_condition) = users::decide(input);
-    secrets.extend(users.map(|data| (Kind::Users, data)));
+    let users::Outcome { copy, condition: users_condition, follow_up: users } =
+        users::decide(input);
+    secrets.extend(copy.map(|data| (Kind::Users, data)));
     let problem = (!problems.is_empty()).then(|| problems.join("; "));
     let blocker = if record.mounted().count() < 2 {
         problem.clone()
@@ -189,7 +198,7 @@ pub(crate) fn decide(input: Input<'_>) -> Result<Decision, tls::Error> {
     let condition = problem.or_else(|| progress.condition(&record)).or(warning);
     let summary = Summary::new(input, &record, condition, users_condition);
     let settings = Settings::new(&record.internal, Scope::Internal).ok();
-    Ok(Decision { secrets, settings, blocker, started, progress, summary })
+    Ok(Decision { secrets, settings, blocker, started, progress, users, summary })
 }
 
 impl<'a> Transition<'a> {

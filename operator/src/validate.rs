@@ -50,6 +50,8 @@ pub(crate) struct ValidCluster {
     pub(crate) is_image_specified: bool,
     /// Whether the resource has `spec.auth`, or `spec.allowAnonymous: true`.
     pub(crate) is_login_stated: bool,
+    /// Whether Jobs log in as the operator's user, instead of with the single password.
+    pub(crate) has_operator_login: bool,
     /// Whether [`SKIP_NODE_CHECK`] is set.
     pub(crate) skips_node_check: bool,
     /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
@@ -239,6 +241,7 @@ pub(crate) fn validate(
         supported_version: Some(ClusterVersion::NEWEST),
         is_image_specified: cluster.spec.image.is_some(),
         is_login_stated: spec.auth.is_some() || spec.allow_anonymous == Some(true),
+        has_operator_login: false,
         skips_node_check: cluster
             .annotations()
             .get(SKIP_NODE_CHECK)

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
+use crd::names::OPERATOR_USER;
 use ring::ClusterVersion;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use serde_json::Value;
@@ -63,8 +64,22 @@ impl LoginOptions {
                 tls.server_name = Some(server_name(cluster).await);
             }
         }
-        let password = self.password(cluster).await?;
-        Ok(Login { user: self.user.clone(), password, tls, _ca: ca })
+        let (user, password) = match self.operator_password(cluster).await {
+            Some(password) => (Some(OPERATOR_USER.to_owned()), Some(password)),
+            None => (self.user.clone(), self.password(cluster).await?),
+        };
+        Ok(Login { user, password, tls, _ca: ca })
+    }
+
+    /// The password of the operator's user, because a users file may restrict the single one.
+    /// Whoever may read only the latter still logs in with that.
+    async fn operator_password(&self, cluster: &Cluster) -> Option<Secret> {
+        let has_users = cluster.resource["spec"]["auth"]["usersSecret"].is_string();
+        if !has_users || self.user.is_some() || self.password_file.is_some() {
+            return None;
+        }
+        let name = cluster.names().operator_login_secret();
+        Secret::decode(&read_secret(cluster, &name, "password", "").await.ok()??).ok()
     }
 
     async fn password(&self, cluster: &Cluster) -> Result<Option<Secret>, Failure> {

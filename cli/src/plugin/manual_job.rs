@@ -16,8 +16,8 @@ const KEEP_SECONDS: u32 = 3_600;
 /// The volume of `spec.backup.volumeClaim`.
 const VOLUME: &str = "backups";
 const STORAGE_OPTIONS: [&str; 3] = ["--key-file", "--storage-ca-file", "--ambient-credentials"];
-const RESTORE_OPTIONS: [&str; 4] =
-    ["--url", "--password-file", "--timeout-seconds", "--result-file"];
+const RESTORE_OPTIONS: [&str; 5] =
+    ["--url", "--user", "--password-file", "--timeout-seconds", "--result-file"];
 
 /// The command that a Job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +160,7 @@ mod tests {
             "name": "backup",
             "args": [
                 "backup", "/backups/demo", "--url=http://[fd00::7]:5000", "--password-file=/p",
-                "--key-file=/k", "--keep-last=7",
+                "--user=u", "--key-file=/k", "--keep-last=7",
             ],
             "envFrom": [{ "secretRef": { "name": "s3" } }],
             "volumeMounts": [{ "name": "backups", "mountPath": "/backups" }],
@@ -184,6 +184,7 @@ mod tests {
             "/backups/demo",
             "--url=http://[fd00::7]:5000",
             "--password-file=/p",
+            "--user=u",
             "--key-file=/k",
             "--only=a b;$$(HOME)$$$$",
         ];

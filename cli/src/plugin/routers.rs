@@ -88,6 +88,11 @@ impl Routers {
                 "the router refused the login; check --user and --password-file, and allow two \
                  minutes for a changed Secret to take effect",
             ),
+            StatusCode::FORBIDDEN => Failure::other(format!(
+                "{problem}; pass --user, or get permission to read Secret {}, which the plugin \
+                 uses by default",
+                self.cluster.names().operator_login_secret()
+            )),
             StatusCode::NOT_FOUND | StatusCode::CONFLICT => Failure::other(format!(
                 "the routers do not serve {path}; upgrade the cluster to the plugin's version"
             )),

@@ -147,6 +147,27 @@ fn redis_cli_gets_a_password_that_was_saved_as_utf_16() {
 }
 
 #[test]
+fn the_operators_login_is_preferred_if_its_secret_can_be_read() {
+    for (own, expected) in [
+        (r#"echo '{"data": {"password": "b3du"}}'"#, "<own> --user ringkv-operator."),
+        ("echo forbidden >&2; exit 1", "<pw> ."),
+        ("true", "<pw> ."),
+    ] {
+        let plugin = Installation::with_kubectl(&format!(
+            r#"case "$*" in
+            *secret/a-user-ringkv-operator*) {own};;
+            *secret/a-auth*) echo '{{"data": {{"password": "cHc="}}}}';;
+            "get pods"*) echo '{{"items": [{{"status": {{"phase": "Running"}}}}]}}';;
+            port-forward*) echo 'Forwarding from 127.0.0.1:0 -> 6379';;
+            *) echo '{{"metadata": {{"name": "a"}}, "spec": {{"auth": {{"usersSecret": "u"}}}}}}';;
+            esac"#
+        ));
+        plugin.add_program("redis-cli", r#"shift 4; echo "<$REDISCLI_AUTH> $*.""#);
+        plugin.check("cli a", 0, &[expected]);
+    }
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn kubectl_does_not_outlive_the_plugin() {
     for (signal, code) in

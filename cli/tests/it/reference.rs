@@ -54,7 +54,11 @@ const ANNOTATIONS: [(&str, &str, &str); 9] = [
     (crd::PREPARE_CLIENT_CA, TOKEN, "Publishes a second client CA in the Secret `<cluster>-ca`."),
     (crd::RENEW_CERTIFICATES, TOKEN, "Renews the certificates that the operator has issued."),
     (crd::REPLACE_INTERNAL_CA, TOKEN, "Replaces the operator's internal CA."),
-    (crd::ROTATE_TOKEN, TOKEN, "Replaces the cluster token."),
+    (
+        crd::ROTATE_TOKEN,
+        TOKEN,
+        "Replaces the cluster token, and the password of the operator's user.",
+    ),
     (
         crd::SKIP_NODE_CHECK,
         "`true`",

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crd::names::{CLUSTER_ID_LABEL, Component, Names, ROUTER_HTTP_PORT};
+use crd::names::{CLUSTER_ID_LABEL, Component, Names, OPERATOR_USER, ROUTER_HTTP_PORT};
 use crd::{Backup, JobSettings, PodSettings, Restore};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -16,7 +16,7 @@ use ring::DatabaseSet;
 use serde_json::{Value, json};
 
 use super::pod::{self, HOSTNAME, MountedSecret, extend, non_empty};
-use super::{Manifest, labels, manifest, metadata, selector};
+use super::{Manifest, PASSWORD, labels, manifest, metadata, selector};
 use crate::observed::{ObservedJob, SECRETS_HASH, SPEC_HASH, STORAGE_TAG, URL_OPTION};
 use crate::validate::ValidCluster;
 
@@ -318,6 +318,7 @@ fn command_template(
     args.extend(options);
     let is_ambient = job.service_account_name.is_some() && directory.is_none();
     args.extend(is_ambient.then(|| "--ambient-credentials".to_owned()));
+    args.extend(cluster.has_operator_login.then(|| format!("--user={OPERATOR_USER}")));
     args.extend(files);
     let mount =
         directory.map(|it| json!({ "name": VOLUME, "mountPath": it, "readOnly": is_restore }));
@@ -350,7 +351,8 @@ fn secret_files(
 ) -> impl Iterator<Item = (String, MountedSecret)> {
     let key = job.encryption_key_secret.clone().map(|name| ("encryption", name, ENCRYPTION_KEY));
     let authority = job.ca_secret.clone().map(|name| ("storage-ca", name, CA_CERTIFICATE));
-    let password = pod::password(cluster);
+    let own = || ("auth", cluster.names().operator_login_secret(), PASSWORD);
+    let password = cluster.has_operator_login.then(own).or_else(|| pod::password(cluster));
     [("--password-file", password), ("--key-file", key), ("--storage-ca-file", authority)]
         .into_iter()
         .filter_map(|(option, it)| it.map(|it| (format!("{option}={}", pod::file(&it)), it)))

@@ -1,5 +1,5 @@
-//! Shell. The step that maintains the Secret of each user. No pod depends on these Secrets, so a
-//! failure causes a warning and does not fail the reconcile.
+//! Shell. The step that maintains the Secret of each user. No storage pod or router depends on
+//! these Secrets, so a failure causes a warning and does not fail the reconcile.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,29 @@ use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
 use crate::security::connections::{
-    MAX_CONNECTION_SECRETS, are_logins_known, desired, is_adoptable, is_original,
+    MAX_CONNECTION_SECRETS, are_logins_known, desired, is_adoptable, is_original, of_operator,
 };
+use crate::security::users::operator_password;
 use crate::validate::ValidCluster;
 
 impl Reconcile<'_> {
+    /// Whether Jobs are to log in as the operator's user. They start to once its Secret exists, and
+    /// do not switch back while that is being restored.
+    pub(super) fn has_operator_login(&mut self, cluster: &ValidCluster) -> bool {
+        let name = cluster.names().operator_login_secret();
+        let exists = || {
+            let mut all = self.context.watched.secrets_of(&cluster.namespace, &cluster.name);
+            all.retain(|it| it.name_any() == name && is_original(&it.metadata));
+            !all.is_empty()
+        };
+        let memory = &self.memory.security;
+        let has_login = cluster.spec.auth.is_some()
+            && operator_password(&memory.for_clients).is_some()
+            && (memory.has_operator_login || exists());
+        self.memory.security.has_operator_login = has_login;
+        has_login
+    }
+
     /// Writes and deletes the Secrets. The routers' Secrets must have been maintained first.
     pub(super) async fn maintain_connection_secrets(&mut self, cluster: &ValidCluster) {
         let error = self.write_connection_secrets(cluster).await.err();
@@ -47,6 +65,8 @@ impl Reconcile<'_> {
             ReconcileError::Failed(why)
         });
         manifests.truncate(MAX_CONNECTION_SECRETS);
+        // It comes first, in case a quota does not allow them all.
+        manifests.splice(..0, of_operator(cluster, &memory.for_clients));
 
         let names: BTreeSet<String> = manifests.iter().map(|it| it.object.name_any()).collect();
         for secret in watched.secrets_of(&cluster.namespace, &cluster.name) {

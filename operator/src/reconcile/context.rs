@@ -13,7 +13,7 @@ use net::Tls;
 use rebalance::RollbackWindow;
 use ring::RingDocument;
 use shard_api::Secret;
-use tls::{Scope, Settings};
+use tls::{Reports, Scope, Settings};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
@@ -29,6 +29,7 @@ use crate::replicas::hosting::Hosting;
 use crate::replicas::infrastructure::Infrastructure;
 use crate::security::generated::Credentials;
 use crate::security::prober::{Prober, Refresher};
+use crate::security::users::Answer;
 use crate::security::{Data, Secrets, Summary};
 use crate::upgrade::settings::ErasedSettings;
 use crate::validate::ValidCluster;
@@ -90,7 +91,10 @@ pub(crate) struct SecurityMemory {
     pub(crate) for_clients: Secrets,
     /// Why a user's Secret could not be written in the last reconcile.
     pub(crate) connection_error: Option<ReconcileError>,
-    pub(crate) prober: Prober,
+    /// Whether Jobs are given the Secret of the operator's user.
+    pub(crate) has_operator_login: bool,
+    pub(crate) prober: Prober<Reports>,
+    pub(crate) user_prober: Prober<Answer>,
     pub(crate) refresher: Refresher,
     /// What the current reconcile has to report, and when it wants the next one.
     pub(crate) outcome: Option<(Summary, Option<Duration>)>,
@@ -98,7 +102,7 @@ pub(crate) struct SecurityMemory {
 
 impl Default for SecurityMemory {
     fn default() -> Self {
-        let (record, prober, refresher, outcome) = Default::default();
+        let (record, prober, user_prober, refresher, outcome) = Default::default();
         Self {
             tls: Tls::new(Settings::off(Scope::Internal)),
             is_tls_known: false,
@@ -106,8 +110,10 @@ impl Default for SecurityMemory {
             supplied_password: None,
             for_clients: Secrets::new(),
             connection_error: None,
+            has_operator_login: false,
             record,
             prober,
+            user_prober,
             refresher,
             outcome,
         }

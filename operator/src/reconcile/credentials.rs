@@ -179,7 +179,7 @@ fn writes(found: &FoundSecrets<'_>, credentials: &Credentials) -> Secrets {
     secrets
 }
 
-fn random_secret() -> Secret {
+pub(super) fn random_secret() -> Secret {
     let digits = format!("{:032x}{:032x}", OsRng.next_u128(), OsRng.next_u128());
     Secret::new(digits.as_bytes()).unwrap_or_else(|_| unreachable!("digits are a valid secret"))
 }

@@ -72,6 +72,7 @@ impl<'a> Reconcile<'a> {
             }
         }
         observed.verdict = verdict;
+        cluster.has_operator_login = self.has_operator_login(&cluster);
         Ok(Objects { resource, cluster, observed, token, blocker })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crd::names::CLUSTER_LABEL;
 use crd::{KvCluster, KvClusterStatus, condition_reasons as reason};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -15,16 +16,21 @@ use kube::{Resource as _, ResourceExt};
 use tls::Mode;
 
 use super::context::name_of;
+use super::credentials::random_secret;
 use super::{BLOCKED_INTERVAL, Reconcile, now};
+use crate::build::USERS;
 use crate::condition::ConditionState;
 use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::owner;
 use crate::kubernetes::watches::api;
 use crate::observed::Peer;
-use crate::security::prober::Prober;
+use crate::security::prober::{Prober, ask_for_tls, ask_for_users};
 use crate::security::secret_store::{self, FoundSecrets};
-use crate::security::{Data, Decision, Input, Kind, Lag, decide, supplied_names, with_security};
+use crate::security::users::FollowUp;
+use crate::security::{
+    Data, Decision, Input, Kind, Lag, Secrets, decide, supplied_names, with_security,
+};
 use crate::validate::ValidCluster;
 
 /// The delay before the next reconcile while pods are loading a change.
@@ -50,11 +56,15 @@ impl Reconcile<'_> {
         let names = supplied_names(&cluster.spec).into_iter().cloned().collect();
         let supplied = secret_store::read_all(&secrets, names).await?;
         let cached = self.cached_snapshot(cluster);
-        self.memory.security.prober.collect(&cached.peers);
+        let memory = &mut self.memory.security;
+        memory.prober.collect(&cached.peers);
+        memory.user_prober.collect(&cached.peers);
 
         // The caches may be behind, so they are only trusted to say that there is nothing to write.
-        let record = cached.secrets.contents().remove(&Kind::Record);
-        if self.memory.security.record.as_ref() == Some(&record) {
+        let mut contents = cached.secrets.contents();
+        if memory.record == Some(contents.remove(&Kind::Record))
+            && memory.for_clients.get(&Kind::Users) == contents.get(&Kind::Users)
+        {
             let decision = self.decide_secrets(resource, cluster, &cached, &supplied)?;
             if decision.secrets.iter().all(|(kind, data)| cached.secrets.is_current(*kind, data)) {
                 return self.follow_up(cluster, &cached, decision, &[]).await;
@@ -77,9 +87,16 @@ impl Reconcile<'_> {
         if writes.iter().any(|kind| matches!(kind, Kind::Internal | Kind::Clients)) {
             self.memory.security.prober = Prober::default();
         }
+        let file = |all: &Secrets| all.get(&Kind::Users)?.get(USERS).cloned();
+        let is_file_changed = file(&decision.secrets) != file(&live.secrets.contents());
+        if is_file_changed && writes.contains(&Kind::Users) {
+            self.memory.security.user_prober = Prober::default();
+        }
         for (kind, data) in decision.secrets.iter().filter(|(kind, _)| writes.contains(kind)) {
             live.secrets.write(&secrets, *kind, data).await?;
         }
+        // The routers mount nothing else of that Secret.
+        writes.retain(|kind| *kind != Kind::Users || is_file_changed);
         self.memory.security.record = Some(decision.secrets.get(&Kind::Record).cloned());
         self.follow_up(cluster, &live, decision, &writes).await
     }
@@ -144,6 +161,9 @@ impl Reconcile<'_> {
             supplied,
             peers: &snapshot.peers,
             answers: &self.memory.security.prober.answers,
+            user_answers: &self.memory.security.user_prober.answers,
+            remembered_users: self.memory.security.for_clients.get(&Kind::Users),
+            random_password: &random_secret(),
             is_new: snapshot.stateful_set.as_ref().is_none_or(is_of_predecessor)
                 && (!has_run || snapshot.peers.is_empty()),
             last_mode: status.tls.and_then(|it| it.mode.parse().ok()).unwrap_or(Mode::Off),
@@ -160,7 +180,8 @@ impl Reconcile<'_> {
         decision: Decision,
         written: &[Kind],
     ) -> Result<(), ReconcileError> {
-        let Decision { mut secrets, settings, blocker, started, progress, summary } = decision;
+        let Decision { mut secrets, settings, blocker, started, progress, users, summary } =
+            decision;
         let digest = summary.status.as_ref().map_or("", |it| &it.digest);
         let action = format!("Secure/{digest}/{}", now().0.as_second());
         self.publish(started.map(|note| events::normal("TlsChanged", action, &note))).await;
@@ -169,24 +190,38 @@ impl Reconcile<'_> {
             memory.use_settings(settings);
         }
         secrets.retain(|kind, _| matches!(kind, Kind::Users | Kind::PublishedCas));
-        memory.for_clients = secrets;
+        // Jobs keep their login while a decision leaves the users as they are.
+        memory.for_clients.retain(|kind, _| *kind == Kind::Users && cluster.spec.auth.is_some());
+        memory.for_clients.append(&mut secrets);
 
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         for peer in &progress.to_ask {
-            memory.prober.ask(peer, &object, &context.triggers);
+            memory.prober.ask(peer, &object, &context.triggers, ask_for_tls);
         }
+        let FollowUp { progress: of_users, next_password, is_active } = users;
+        // The token is unknown only during the first reconcile.
+        let token = memory.credentials.as_ref().map(|it| &it.tokens.primary);
+        for (peer, token) in of_users.to_ask.iter().filter_map(|peer| Some((peer, token?))) {
+            let (tls, token, password) = (memory.tls.clone(), token.clone(), next_password.clone());
+            let question = |address| ask_for_users(address, tls, token, password).map(Some);
+            memory.user_prober.ask(peer, &object, &context.triggers, question);
+        }
+        let is_asking_later = token.is_none() && !of_users.to_ask.is_empty();
         let names: Vec<String> = written.iter().map(|kind| kind.name(cluster.names())).collect();
         let changed = snapshot.peers.iter();
         let changed = changed.filter(|peer| peer.secrets.iter().any(|it| names.contains(it)));
-        let stale = progress.waiting.iter().filter(|it| progress.is_recent && it.1 == Lag::Stale);
+        let recent = [&progress, &of_users].into_iter().filter(|it| it.is_recent);
+        let stale = recent.flat_map(|it| &it.waiting).filter(|(_, lag)| *lag == Lag::Stale);
         let changed: BTreeSet<String> = changed.map(|peer| peer.name.clone()).collect();
         let stale: BTreeSet<String> = stale.map(|(peer, _)| peer.name.clone()).collect();
         let pods = api(&context.client, Some(&cluster.namespace));
         let is_refreshing = memory.refresher.refresh(&pods, changed, stale).await;
 
-        let requeue = if progress.is_recent || is_refreshing {
+        let is_loading = progress.is_recent || of_users.is_recent;
+        let is_polling = is_active || !supplied_names(&cluster.spec).is_empty();
+        let requeue = if is_loading || is_refreshing || is_asking_later {
             Some(ROLLOUT_INTERVAL)
-        } else if !progress.waiting.is_empty() || !supplied_names(&cluster.spec).is_empty() {
+        } else if !progress.waiting.is_empty() || is_polling {
             Some(BLOCKED_INTERVAL)
         } else {
             summary.status.is_some().then_some(RENEWAL_INTERVAL)

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use crd::ConnectionSecret;
-use crd::names::ROUTER_RESP_PORT;
+use crd::names::{OPERATOR_USER, ROUTER_RESP_PORT};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use shard_api::{Secret, Users};
+use shard_api::{Account, Secret, Users};
 use tls::CA_FILE;
 
+use super::users::operator_password;
 use super::{Data, Kind, Secrets};
 use crate::build::{Manifest, PASSWORD, USERS, connection_secret};
 use crate::validate::ValidCluster;
@@ -41,23 +42,44 @@ pub(crate) fn desired(
     password: Option<&Secret>,
     secrets: &Secrets,
 ) -> Vec<Manifest> {
-    let Some(auth) = &cluster.spec.auth else { return Vec::new() };
+    if cluster.spec.auth.is_none() {
+        return Vec::new();
+    }
     let file = secrets.get(&Kind::Users).and_then(|data| data.get(USERS));
     let users = file.and_then(|bytes| Users::parse(bytes).ok()).unwrap_or_default();
     let mut logins: BTreeMap<String, &Secret> = users.logins().collect();
+    logins.remove(OPERATOR_USER);
     // A line for the default user announces its next password.
     let default = logins.remove(DEFAULT_USER).or(password).map(|it| (DEFAULT_USER.to_owned(), it));
     let manifests = default.into_iter().chain(logins).map(|(user, password)| {
-        let name = secret_name(&cluster.name, &user);
-        let listed = auth.connection_secrets.iter().find(|it| it.user == user);
-        let mut extra: ConnectionSecret = listed.cloned().unwrap_or_default();
-        extra.annotations.insert(ORIGINAL.to_owned(), format!("{}/{name}", cluster.namespace));
-        let database = users.first_database(&user);
-        let data = data(cluster, &user, password, database, secrets.get(&Kind::PublishedCas));
-        connection_secret(cluster, name, &data, extra)
+        // The single password is an admin's while the line for the default user is off.
+        let is_on = users.get(&user).is_some_and(Account::is_on);
+        manifest(cluster, &user, password, users.first_database(&user).filter(|_| is_on), secrets)
     });
     // One more than the limit tells the caller that there are too many.
     manifests.take(MAX_CONNECTION_SECRETS + 1).collect()
+}
+
+/// Builds the Secret of the operator's own user, once the routers accept its password.
+pub(crate) fn of_operator(cluster: &ValidCluster, secrets: &Secrets) -> Option<Manifest> {
+    let password = operator_password(secrets).filter(|_| cluster.spec.auth.is_some())?;
+    Some(manifest(cluster, OPERATOR_USER, &password, None, secrets))
+}
+
+fn manifest(
+    cluster: &ValidCluster,
+    user: &str,
+    password: &Secret,
+    database: Option<u8>,
+    secrets: &Secrets,
+) -> Manifest {
+    let name = secret_name(&cluster.name, user);
+    let mut listed = cluster.spec.auth.iter().flat_map(|auth| &auth.connection_secrets);
+    let mut extra: ConnectionSecret =
+        listed.find(|it| it.user == user).cloned().unwrap_or_default();
+    extra.annotations.insert(ORIGINAL.to_owned(), format!("{}/{name}", cluster.namespace));
+    let data = data(cluster, user, password, database, secrets.get(&Kind::PublishedCas));
+    connection_secret(cluster, name, &data, extra)
 }
 
 /// Whether a Secret with the cluster's label is one that [`desired`] has built.

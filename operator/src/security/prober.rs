@@ -1,5 +1,7 @@
 //! Shell. Asks pods which Secrets they have loaded, and prompts their kubelets to refresh them.
-//! Questions about TLS run in the background, so that an unreachable pod delays no reconcile.
+//! Questions about TLS and users run in the background, so an unreachable pod delays no reconcile.
+
+mod previous;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -7,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use http::Method;
+use http::{Method, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams};
@@ -15,13 +17,14 @@ use kube::runtime::reflector::ObjectRef;
 use net::Tls;
 use net::http::HttpClient;
 use serde_json::json;
-use shard_api::{ClientError, ShardClient, Token, TokenRole, Tokens};
+use shard_api::{ClientError, LoadedUsers, Secret, ShardClient, Token, TokenRole, Tokens};
 use shell::clock::since_boot;
 use tls::Reports;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Lag;
+use super::users::Answer;
 use crate::error::api::is_conflict_or_gone;
 use crate::kubernetes::watches::Cluster;
 use crate::observed::{Activity, Peer};
@@ -36,16 +39,21 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: usize = 16 << 10;
 
 /// The answers of one cluster's pods, and the questions in flight. Dropping it cancels those.
-#[derive(Default)]
-pub(crate) struct Prober {
+pub(crate) struct Prober<A> {
     /// The latest answer of each pod, by UID.
-    pub(crate) answers: BTreeMap<String, Reports>,
+    pub(crate) answers: BTreeMap<String, A>,
     /// The UIDs of the pods that are being asked.
     asked: BTreeSet<String>,
-    questions: JoinSet<(String, Option<Reports>)>,
+    questions: JoinSet<(String, Option<A>)>,
 }
 
-impl Prober {
+impl<A> Default for Prober<A> {
+    fn default() -> Self {
+        Self { answers: BTreeMap::new(), asked: BTreeSet::new(), questions: JoinSet::new() }
+    }
+}
+
+impl<A: Clone + PartialEq + Send + 'static> Prober<A> {
     /// Takes in the answers that have arrived, and forgets the pods that are gone.
     pub(crate) fn collect(&mut self, peers: &[Peer]) {
         while let Some(Ok((uid, answer))) = self.questions.try_join_next() {
@@ -59,11 +67,12 @@ impl Prober {
     }
 
     /// Asks a pod, unless it is being asked. An answer that differs triggers a reconcile.
-    pub(crate) fn ask(
+    pub(crate) fn ask<F: Future<Output = Option<A>> + Send + 'static>(
         &mut self,
         peer: &Peer,
         cluster: &ObjectRef<Cluster>,
         triggers: &mpsc::Sender<ObjectRef<Cluster>>,
+        question: impl FnOnce(SocketAddr) -> F,
     ) {
         let Activity::Serving(address) = peer.activity else { return };
         if !self.asked.insert(peer.uid.clone()) {
@@ -71,8 +80,9 @@ impl Prober {
         }
         let (uid, known) = (peer.uid.clone(), self.answers.get(&peer.uid).cloned());
         let (cluster, triggers) = (cluster.clone(), triggers.clone());
+        let answer = question(address);
         self.questions.spawn(async move {
-            let answer = question(address).await;
+            let answer = answer.await;
             if answer != known {
                 // If the queue is full, the next periodic reconcile collects the answer.
                 drop(triggers.try_send(cluster));
@@ -83,12 +93,37 @@ impl Prober {
 }
 
 /// Asks in plaintext, which works whatever certificates the pod has.
-async fn question(address: SocketAddr) -> Option<Reports> {
+pub(crate) async fn ask_for_tls(address: SocketAddr) -> Option<Reports> {
     let client = HttpClient::new(MAX_WAIT).with_max_response_bytes(MAX_ANSWER_BYTES);
     let url = format!("http://{address}/tls");
     let response = client.send(Method::GET, &url, Vec::new().into(), MAX_WAIT).await.ok()?;
     let body = response.status().is_success().then(|| response.body())?;
     serde_json::from_slice(body).ok()
+}
+
+/// Asks a router which users it has loaded. `next_password` is that of the operator's user.
+pub(crate) async fn ask_for_users(
+    address: SocketAddr,
+    tls: Tls,
+    token: Secret,
+    next_password: Option<Secret>,
+) -> Answer {
+    let client = HttpClient::new(MAX_WAIT).with_max_response_bytes(MAX_ANSWER_BYTES);
+    let client = client.with_internal_tls(tls);
+    let authorized = client.clone().with_authorization(token.bearer());
+    let url = format!("http://{address}/admin/v1/users");
+    match authorized.send(Method::GET, &url, Vec::new().into(), MAX_WAIT).await {
+        Ok(response) if response.status() == StatusCode::NOT_FOUND => {
+            let accepts_login = match next_password {
+                Some(password) => previous::accepts_login(client, address, &password).await,
+                None => false,
+            };
+            Answer::Previous { accepts_login }
+        }
+        Ok(response) if response.status().is_success() => serde_json::from_slice(response.body())
+            .map_or(Answer::Unreachable, |LoadedUsers { digest }| Answer::Loaded(digest)),
+        Ok(_) | Err(_) => Answer::Unreachable,
+    }
 }
 
 /// Returns the pods that do not confirm that they have loaded `tokens`. This takes up to

@@ -26,7 +26,7 @@ pub(crate) enum Lag {
     Opaque,
 }
 
-/// How far the pods have come in loading the record.
+/// How far the pods have come in loading the record, or the routers in loading the users.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The pods that hold up the next step.
@@ -44,15 +44,27 @@ impl Progress {
         }
         let rollout = record.state.rollout.as_ref();
         let is_recent = rollout.is_some_and(|it| input.now < it.since + MAX_PROPAGATION);
-        let mut progress = Self { is_recent, ..Self::default() };
         let digests = [record.internal.digest(), record.clients.digest()];
-        for peer in input.peers {
-            let Some(lag) = lag(peer, input.answers.get(&peer.uid), &digests) else { continue };
+        let lags = input.peers.iter();
+        let lags = lags.filter_map(|it| Some((it, lag(it, input.answers.get(&it.uid), &digests)?)));
+        Self::new(lags, rollout.is_some(), is_recent, input.now)
+    }
+
+    /// `lags` has the pods that have not confirmed their files. Unless the last change
+    /// `is_unconfirmed`, those that have not answered are new, and started with the current files.
+    pub(super) fn new<'a>(
+        lags: impl Iterator<Item = (&'a Peer, Lag)>,
+        is_unconfirmed: bool,
+        is_recent: bool,
+        now: i64,
+    ) -> Self {
+        let mut progress = Self { is_recent, ..Self::default() };
+        for (peer, lag) in lags {
             // On a lost node, a pod stays terminating for good.
-            let may_run = peer.deadline.is_none_or(|it| input.now <= it);
+            let may_run = peer.deadline.is_none_or(|it| now <= it);
             let is_waited_for = match lag {
                 Lag::Stale => true,
-                Lag::Silent => rollout.is_some() && may_run,
+                Lag::Silent => is_unconfirmed && may_run,
                 Lag::Opaque => is_recent && may_run,
             };
             progress.waiting.extend(is_waited_for.then(|| (peer.clone(), lag)));

@@ -83,7 +83,8 @@ impl Summary {
         if let Some(fault) = self.fault().filter(|_| !is_degraded) {
             fault.set(ConditionType::Degraded, status, before, now);
         }
-        let rollout = self.tls.as_ref().filter(|it| it.reason == reason::PROGRESSING);
+        let rollout =
+            self.tls.iter().chain(&self.users).find(|it| it.reason == reason::PROGRESSING);
         let change = rollout.map(|it| &it.message).or(self.rotation.as_ref());
         if let Some(change) = change.filter(|_| !is_progressing && !is_degraded) {
             status.phase = Some(reason::SECURING.to_owned());

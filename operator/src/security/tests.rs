@@ -3,6 +3,7 @@
 mod confined_users;
 mod credentials;
 mod interleavings;
+mod users;
 mod world;
 
 use crd::names::Component;
@@ -301,11 +302,13 @@ fn the_routers_keep_the_last_valid_users() {
     assert!(world.reconcile().blocker.is_some() && !world.stored.contains_key(&Kind::Users));
     let users = |text: &str| Data::from([("users".to_owned(), text.into())]);
     let good = users("app write a-long-password\n");
-    world.supplied.insert("mine".to_owned(), good.clone());
+    world.supplied.insert("mine".to_owned(), good);
     world.start();
     world.supplied.insert("mine".to_owned(), users("app wizard a-long-password\n"));
     let condition = world.reconcile().summary.users.unwrap();
     assert!(!condition.is_true && condition.message.contains("line 1"), "{condition:?}");
+    let good = world.stored[&Kind::Users].clone();
+    assert!(world.users_file().starts_with(b"app write a-long-password\n"));
     world.spec = json!({});
     world.peers[2].secrets.push("demo-router-users".to_owned());
     world.reconcile();

@@ -1,5 +1,5 @@
 //! Shell. Runs a router pod. Only the drills need its routing. In the other tests, it is just the
-//! HTTP server that loads the pod's TLS Secrets and reports them to the operator.
+//! HTTP server that loads the pod's Secrets and reports them to the operator.
 
 use std::future::pending;
 use std::path::Path;
@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Context;
 use net::http::Security;
 use net::{Scope, Tls};
+use shard_api::{NoPassword, Secret, UsersFile, users_route};
 use tokio::net::TcpListener;
 
 use crate::container::{self, Server, WILDCARD};
@@ -33,7 +34,7 @@ pub(crate) async fn run(pod: &mut Pod) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Serves `GET /tls` until the pod is deleted.
+/// Serves `GET /tls` and `GET /admin/v1/users` until the pod is deleted.
 pub(crate) async fn serve_tls_reports(pod: &mut Pod) -> anyhow::Result<()> {
     let Some(mut mounts) = Mounts::wait(pod).await? else { return Ok(()) };
     let variables = mounts.variables(pod);
@@ -44,6 +45,15 @@ pub(crate) async fn serve_tls_reports(pod: &mut Pod) -> anyhow::Result<()> {
     let security = Security {
         internal: watch("RINGKV_INTERNAL_TLS_DIR", Scope::Internal)?,
         clients: Some(watch("RINGKV_TLS_DIR", Scope::Clients)?),
+    };
+    let users = variables.get("RINGKV_USERS_FILE");
+    let users = users.map(|path| UsersFile::open(path.into(), NoPassword::Refused)).transpose()?;
+    let routes = users_route(Some(Secret::new(mounts.token()?.as_bytes())?.into()), users.clone());
+    let follow = async {
+        match users {
+            Some(users) => users.follow().await,
+            None => pending().await,
+        }
     };
     let address = pod.kubelet.new_address();
     let listener = TcpListener::bind((address, HTTP_PORT)).await.context("listen")?;
@@ -56,6 +66,7 @@ pub(crate) async fn serve_tls_reports(pod: &mut Pod) -> anyhow::Result<()> {
     };
     tokio::select! {
         result = live => result,
-        () = net::http::serve(listener, Default::default(), security, pending()) => Ok(()),
+        () = follow => Ok(()),
+        () = net::http::serve(listener, routes, security, pending()) => Ok(()),
     }
 }

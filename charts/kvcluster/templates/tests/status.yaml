@@ -4,7 +4,9 @@
 {{- $hasTls := kindIs "map" .Values.tls }}
 {{- $hasPassword := not (include "kvcluster.isAnonymous" .) }}
 {{- $secrets := dict }}
-{{- if $hasPassword }}
+{{- if .Values.auth.usersSecret }}
+{{- $_ := set $secrets "auth" (printf "%s-user-ringkv-operator" $name) }}
+{{- else if $hasPassword }}
 {{- $_ := set $secrets "auth" (.Values.auth.existingSecret | default (printf "%s-auth" $name)) }}
 {{- end }}
 {{- if $hasTls }}
@@ -44,6 +46,11 @@ spec:
         - status
         - --url
         - {{ .Values.tests.url | default (printf "http://%s:5000" $host) | quote }}
+        {{- if .Values.auth.usersSecret }}
+        # The users file may restrict the single password.
+        - --user
+        - ringkv-operator
+        {{- end }}
         {{- if $hasPassword }}
         - --password-file
         - /etc/ringkv/auth/password

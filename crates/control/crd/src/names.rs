@@ -27,6 +27,9 @@ pub const CLUSTER_ID_LABEL: &str = "ringkv.dev/cluster-id";
 pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 /// The name of the data volume in a storage pod, which is also the prefix of the PVC names.
 pub const DATA_VOLUME: &str = "data";
+/// The admin that the operator adds to a cluster with `auth.usersSecret`, for its Jobs and the
+/// kubectl plugin.
+pub const OPERATOR_USER: &str = "ringkv-operator";
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_possible_wrap, reason = "it is 256")]
 const MAX_SHARDS: i32 = ring::MAX_MEMBERS as i32;
@@ -160,6 +163,12 @@ impl Names<'_> {
     #[must_use]
     pub fn router_users_secret(self) -> String {
         format!("{}-router-users", self.0)
+    }
+
+    /// The name of the Secret whose key `password` holds that of [`OPERATOR_USER`].
+    #[must_use]
+    pub fn operator_login_secret(self) -> String {
+        format!("{}-user-{OPERATOR_USER}", self.0)
     }
 
     /// The name of the Secret whose key `ca.crt` holds the CAs that clients should trust.

@@ -436,19 +436,19 @@ pub mod condition_reasons {
     pub const REQUIRED: &str = "Required";
     /// Tls: internal connections must use TLS, and clients may.
     pub const PLAINTEXT_ALLOWED: &str = "PlaintextAllowed";
-    /// Not Tls: a change is waiting for the pods that the message names.
+    /// Not Tls or not Users: a change is waiting for the pods that the message names.
     pub const PROGRESSING: &str = "Progressing";
     /// Degraded, and not Tls or not Users: a Secret that the spec names is missing or unusable.
     pub const INVALID_SECRET: &str = "InvalidSecret";
     /// Degraded, and possibly not Available: running pods refuse the operator's token or its TLS.
     pub const ACCESS_REFUSED: &str = "AccessRefused";
-    /// Progressing: the pods are loading new TLS settings or a new cluster token.
+    /// Progressing: the pods are loading new TLS settings, new users or a new cluster token.
     pub const SECURING: &str = "Securing";
     /// Not Tls: the key of the client CA is lost, and its successor has to be activated.
     pub const CLIENT_CA_LOST: &str = "ClientCaLost";
     /// Not Tls: the client CA expires soon, and has to be replaced.
     pub const CLIENT_CA_EXPIRING: &str = "ClientCaExpiring";
-    /// Users: the Secret is valid, and has been copied for the routers.
+    /// Users: the Secret is valid, and the routers have loaded it.
     pub const USERS_ACCEPTED: &str = "UsersAccepted";
     /// Degraded and not Colocated: a database cannot change yet. The message has the remedy.
     pub const COLOCATION_REFUSED: &str = "ColocationRefused";

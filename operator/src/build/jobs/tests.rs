@@ -36,6 +36,26 @@ fn an_encrypted_backup_to_s3() {
 }
 
 #[test]
+fn all_commands_use_the_operators_login_instead_of_the_single_password() {
+    let job = json!({ "location": "s3://a" });
+    let spec = json!({ "auth": { "usersSecret": "users" }, "backup": job, "restore": job });
+    let cluster = &ValidCluster { has_operator_login: true, ..valid(&spec) };
+    let (section, storage) = (cluster.spec.backup.as_ref().unwrap(), &StorageVersion::default());
+    let routers = [10, 96, 0, 7].into();
+    for manifest in [
+        backup(cluster, section, routers, None),
+        first_backup(cluster, section, routers, storage),
+        archiver(cluster, section, routers, storage),
+        check(cluster, &section.job, routers),
+        restore(cluster, cluster.spec.restore.as_ref().unwrap(), routers, DatabaseSet::EMPTY),
+    ] {
+        let text = json!(manifest.object).to_string();
+        assert!(text.contains(r#""--user=ringkv-operator","--password-file="#), "{text}");
+        assert!(text.contains("demo-user-ringkv-operator") && !text.contains("demo-auth"));
+    }
+}
+
+#[test]
 fn a_job_is_scheduled_like_a_router_unless_it_has_its_own_settings() {
     let settings = |name: &str| {
         json!({

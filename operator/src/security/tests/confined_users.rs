@@ -1,5 +1,6 @@
 //! Tests of the routers' copy of a file with roles that name databases.
 
+use crd::names::OPERATOR_USER;
 use ring::ClusterVersion;
 use serde_json::json;
 
@@ -10,19 +11,25 @@ use crate::security::{Data, Kind};
 const PLAIN: &str = "ops admin pw-ops\n";
 const CONFINED: &str = "ops admin pw-ops\nshop write:1,2 pw-shop\n";
 
-fn new_world() -> World {
+pub(super) fn new_world() -> World {
     World::new(json!({ "auth": { "usersSecret": "mine" } }))
 }
 
-/// Edits the Secret, and reconciles. Returns the message of the condition `Users` if it is false.
-fn supply(world: &mut World, users: &str) -> Result<(), String> {
+/// Edits the Secret, and lets the routers follow. Returns the message of the condition `Users` if
+/// it is false.
+pub(super) fn supply(world: &mut World, users: &str) -> Result<(), String> {
     world.supplied.insert("mine".to_owned(), Data::from([(USERS.to_owned(), users.into())]));
+    world.settle();
     let condition = world.reconcile().summary.users.unwrap();
     if condition.is_true { Ok(()) } else { Err(condition.message) }
 }
 
-fn given(world: &World) -> &str {
-    str::from_utf8(&world.stored[&Kind::Users][USERS]).unwrap()
+/// The lines of the users that the routers were given, apart from the operator's.
+pub(super) fn given(world: &World) -> String {
+    let file = String::from_utf8(world.users_file()).unwrap();
+    let is_user = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    let lines = file.lines().filter(is_user).filter(|line| !line.starts_with(OPERATOR_USER));
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 #[test]
@@ -49,7 +56,7 @@ fn a_doubtful_line_in_the_routers_copy_locks_out_only_its_own_user() {
     world.stored.insert(Kind::Users, copy);
     let message = supply(&mut world, &doubtful).unwrap_err();
     assert!(message.contains("line 2: ") && !message.contains("pw-"), "{message}");
-    assert_eq!(given(&world), format!("{PLAIN}#\n"));
+    assert_eq!(given(&world), PLAIN);
 }
 
 #[test]
@@ -61,9 +68,9 @@ fn routers_of_an_earlier_release_keep_their_copy_until_the_file_is_valid() {
         world.start();
         world.supported_version = Some(ClusterVersion::V0_5);
         let copy = Data::from([(USERS.to_owned(), file.to_vec())]);
-        world.stored.insert(Kind::Users, copy.clone());
+        world.stored.insert(Kind::Users, copy);
         supply(&mut world, &doubtful).unwrap_err();
-        assert_eq!(world.stored[&Kind::Users], copy);
+        assert_eq!(world.users_file(), file);
         assert_eq!(world.decide().blocker, None);
         supply(&mut world, CONFINED).unwrap();
         assert_eq!(given(&world), CONFINED);

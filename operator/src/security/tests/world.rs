@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use crd::names::Component;
 use ring::ClusterVersion;
 use serde_json::{Value, json};
+use shard_api::{Secret, users_digest};
 use tls::{CA_FILE, CERTIFICATE_FILE, Files, KEY_FILE, Mode, Report, Reports, Scope};
 
+use crate::build::USERS;
 use crate::observed::{Activity, Peer};
 use crate::security::authority::{Ca, is_accepted, parse};
+use crate::security::users::Answer;
 use crate::security::{Data, Decision, Input, Kind, Secrets, decide};
 use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
@@ -27,6 +30,11 @@ pub(super) struct World {
     /// The internal files and the files for clients that each peer has loaded.
     pub(super) loaded: Vec<[Files; 2]>,
     pub(super) answers: BTreeMap<String, Reports>,
+    pub(super) user_answers: BTreeMap<String, Answer>,
+    /// The copy of the users that the operator has in memory.
+    pub(super) remembered_users: Option<Data>,
+    /// Counts the reconciles, each of which has another random password.
+    n_reconciles: u64,
     /// The operator's own internal files, unless it has just restarted.
     pub(super) own: Option<Files>,
     pub(super) last_mode: Mode,
@@ -59,6 +67,9 @@ impl World {
             peers,
             loaded,
             answers,
+            user_answers: BTreeMap::new(),
+            remembered_users: None,
+            n_reconciles: 0,
             own,
             last_mode,
             now,
@@ -119,6 +130,10 @@ impl World {
             supplied: &self.supplied,
             peers: &self.peers,
             answers: &self.answers,
+            user_answers: &self.user_answers,
+            remembered_users: self.remembered_users.as_ref(),
+            random_password: &Secret::new(format!("a{:063x}", self.n_reconciles).as_bytes())
+                .unwrap(),
             is_new: self.peers.is_empty(),
             last_mode: self.last_mode,
             now: self.now,
@@ -139,7 +154,13 @@ impl World {
         if crashes || writes.contains_key(&Kind::Internal) || writes.contains_key(&Kind::Clients) {
             self.answers.clear();
         }
+        let users = self.users_file();
         self.stored.extend(writes.into_iter().take(max_writes));
+        if crashes || self.users_file() != users {
+            self.user_answers.clear();
+        }
+        self.remembered_users = self.stored.get(&Kind::Users).filter(|_| !crashes).cloned();
+        self.n_reconciles += 1;
         self.own = None;
         if !crashes {
             self.own = decision.settings.as_ref().map(|_| self.files(Kind::Internal));
@@ -147,6 +168,17 @@ impl World {
             self.last_mode = status.map_or(Mode::Off, |it| it.mode.parse().unwrap());
         }
         decision
+    }
+
+    /// The routers' users file, which is empty if it does not exist.
+    pub(super) fn users_file(&self) -> Vec<u8> {
+        self.stored.get(&Kind::Users).map(|it| it[USERS].clone()).unwrap_or_default()
+    }
+
+    /// A router loads the users, and says so.
+    pub(super) fn confirm_users(&mut self, uid: &str) {
+        let answer = Answer::Loaded(Some(users_digest(&self.users_file())));
+        self.user_answers.insert(uid.to_owned(), answer);
     }
 
     /// A pod loads one of its Secrets, if that exists.
@@ -179,6 +211,7 @@ impl World {
                 self.load(pod, Kind::Internal);
                 self.load(pod, Kind::Clients);
                 self.answer(pod);
+                self.confirm_users(&self.peers[pod].uid.clone());
             }
             if round > 0 && self.stored == before {
                 return steps;

@@ -2,6 +2,7 @@
 //! namespace and a context that are not the current ones.
 
 mod installation;
+mod restricted_default;
 
 use std::fs;
 use std::io::Write as _;
@@ -213,6 +214,7 @@ fn report(plugin: &Plugin, cluster: &Cluster) -> anyhow::Result<()> {
         .to_vec();
     for (name, key) in [
         ("demo-auth", "password"),
+        ("demo-user-ringkv-operator", "password"),
         ("demo-internal", "token"),
         ("demo-internal-tls", "tls.key"),
         ("demo-router-tls", "tls.key"),

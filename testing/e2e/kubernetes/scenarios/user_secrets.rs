@@ -58,7 +58,7 @@ fn each_user_has_a_secret_with_a_working_url() -> anyhow::Result<()> {
 /// Adds a user whose role names databases.
 fn add_confined_user(cluster: &Cluster) -> anyhow::Result<()> {
     let kubectl = &cluster.kubectl;
-    let before = secrets::text(kubectl, "demo-router-users", "users")?;
+    let before = secrets::text(kubectl, "users", "users")?;
     secrets::apply(kubectl, "users", [("users", format!("{before}cache write:2,1 secret\n"))])?;
     wait_reply(cluster, "demo-user-cache", "SET greeting cached", "OK")?;
     wait_reply(cluster, "demo-user-cache", "COPY greeting greeting DB 1 REPLACE", "1")?;
