@@ -14,13 +14,14 @@ const DATABASES: [u8; 3] = [0, 1, 2];
 /// Users with roles, who can do over HTTP all that they can do over RESP.
 const ROLES: [&str; 6] = ["monitor", "read", "write", "admin", "read:1", "write:0,2"];
 /// The choices for each part of a user's rules.
-const RULES: [&[&str]; 6] = [
+const RULES: [&[&str]; 7] = [
     &["~*", "~*", "~a:*", "%R~* %W~a:*", "%W~* %R~b:*", ""],
     &["&*", ""],
     &["+@all", "+@all", "+@all -@dangerous", "+@read +@write +info", "+info +type +get +set"],
     &["", "", "-scan -keys", "-type", "-@string", "-@write", "-@hash", "-memory|usage"],
     &["", "+select", "-select", "-select +select|1"],
     &["", "", "", "db=0,1", "db=2"],
+    &["", "", "(~b:* +@read)", "(%W~b:* +set +del)", "(+select|2)", "(~* +@read +select db=1)"],
 ];
 /// The routes that take a database, and the rest of their query. `KEY` stands for each key.
 const QUERIES: [(&str, &str); 5] = [
