@@ -165,11 +165,21 @@ impl Accounts {
 
     fn compare(&self, attempt: Attempt<'_>) -> PasswordCheck {
         match self.compare_as(attempt.name, attempt.password) {
-            // Such a `default` would turn every failure into a success.
-            PasswordCheck::Incorrect if attempt.ignores_name && !self.is_default_for_probes() => {
+            PasswordCheck::Incorrect
+                if attempt.ignores_name && self.may_be_default(attempt.name) =>
+            {
                 self.compare_as(DEFAULT_USER.as_bytes(), attempt.password)
             }
             outcome => outcome,
+        }
+    }
+
+    /// A `default` without a password must not turn a failed login into a success, which would
+    /// neither be delayed nor logged.
+    fn may_be_default(&self, name: &[u8]) -> bool {
+        match self.directory().get(DEFAULT_USER).filter(|it| it.needs_no_password()) {
+            Some(default) => default.gives_anyone_access() && self.existing(name).is_none(),
+            None => true,
         }
     }
 
@@ -178,7 +188,11 @@ impl Accounts {
         let single = self.password.as_ref().map(|single| single.check(name, password));
         let directory = self.directory();
         let (user, refusal) = match single.unwrap_or(PasswordCheck::Incorrect) {
-            PasswordCheck::Correct(_) => (directory.user(DEFAULT_USER), PasswordCheck::Incorrect),
+            // An admin's connection outlives its line, whereas a restricted one must not gain by that.
+            correct @ PasswordCheck::Correct(_) => match directory.user(DEFAULT_USER) {
+                Some(user) if user.rights.role() == Role::Admin => return correct,
+                user => (user, PasswordCheck::Incorrect),
+            },
             refusal => (directory.authenticate(name, password), refusal),
         };
         user.map_or(refusal, |user| self.admit(user, &directory))
@@ -189,14 +203,16 @@ impl Accounts {
         match user.origin {
             Origin::Password => return PasswordCheck::Correct(user),
             Origin::Stored(_) if directory.lease.is_none() => return PasswordCheck::Unavailable,
-            Origin::Stored(_) | Origin::File => {}
+            Origin::Stored(_) | Origin::File | Origin::Probe => {}
         }
-        let is_open = directory.get(&user.name).is_some_and(Account::gives_anyone_access);
+        let is_guarded = self.no_password() == NoPassword::Refused;
+        let open = directory.get(&user.name).filter(|it| is_guarded && it.needs_no_password());
         match self.stored.require_version().err().filter(|_| user.rights.has_own_rules()) {
             // Shards of the previous release would ignore the rules in scripts.
             Some(reason) => PasswordCheck::Refused(format!("users with ACL rules are {reason}")),
-            None if is_open && self.no_password() == NoPassword::Refused => {
-                PasswordCheck::Incorrect
+            None if open.is_some_and(Account::gives_anyone_access) => PasswordCheck::Incorrect,
+            None if open.is_some() => {
+                PasswordCheck::Correct(User { origin: Origin::Probe, ..user })
             }
             None => PasswordCheck::Correct(user),
         }
@@ -224,12 +240,6 @@ impl Accounts {
         self.directory().get(name).is_some_and(Account::needs_no_password)
     }
 
-    /// Whether `default` needs no password because it has no access. HTTP has nothing for it.
-    pub(crate) fn is_default_for_probes(&self) -> bool {
-        let is_harmless = |it: &Account| it.needs_no_password() && !it.gives_anyone_access();
-        self.directory().get(DEFAULT_USER).is_some_and(is_harmless)
-    }
-
     fn has_anonymous_user(&self) -> bool {
         self.file.is_some() && self.needs_no_password(DEFAULT_USER)
     }
@@ -251,7 +261,7 @@ impl Accounts {
     pub(crate) fn rights_of(&self, user: &User) -> Option<Rights> {
         let now = self.admitted(&user.name)?;
         // Rotating the single password ends with the removal of a temporary line for an admin.
-        let outlives_line = now.origin == Origin::Password
+        let outlives_line = (user.origin, now.origin) == (Origin::File, Origin::Password)
             && user.rights.role() == Role::Admin
             && self.directory().file.get(DEFAULT_USER).is_none();
         let is_same = user.origin == now.origin || user.origin == Origin::Password || outlives_line;

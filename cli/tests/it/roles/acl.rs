@@ -175,6 +175,7 @@ fn a_slowed_login_keeps_its_place_and_its_protocol() {
 #[test]
 fn nopass_works_only_if_the_owner_has_opted_out_of_logins() {
     let cluster = start("user default on nopass %R~catalog:* +get\n", "--no-password");
+    assert_eq!(request(cluster.local.http, &basic("admin:guess"), "GET /kv/catalog:1", "").0, 401);
     Client::connect(cluster.local.resp).check(&[
         ("GET catalog:1", "$6 listed"),
         ("GET shop:1", NO_KEY),
@@ -195,6 +196,10 @@ fn a_user_for_health_checks_needs_no_password() {
     let mut probe = cluster.log_in("health anything").expect("a login");
     probe.check(&[("PING", "+PONG"), ("DBSIZE", NO_COMMAND)]);
     assert_eq!(request(cluster.local.http, &basic("health:x"), "GET /status", "").0, 403);
+    let mut stranger = cluster.log_in("default anything").expect("a login");
+    let users = "user health on nopass +ping\ndefault admin pw-new\n";
+    cluster.write("users", &format!("{USERS}{users}"));
+    stranger.expect_closed();
     let refused = "-ERR Error in ACL SETUSER modifier: nopass";
     cluster.client(Role::Admin).check(&[
         ("ACL SETUSER probe on nopass +ping", "+OK"),

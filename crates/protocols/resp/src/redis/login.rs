@@ -35,6 +35,8 @@ pub enum Origin {
     File,
     /// By ACL SETUSER. The login lasts as long as the router's lease with this number.
     Stored(u32),
+    /// In either way, without a password and without access. The login ends if the user gets some.
+    Probe,
 }
 
 /// The user of the single password, and of a server that requires none.
