@@ -183,13 +183,16 @@ impl Thread {
     }
 
     /// Like [`Self::request`], for one that takes access away. Unless the response `is_final`, it
-    /// also waits for the routers that are cut off.
+    /// also waits for the routers that are cut off. Without logins, any client can simply return.
     pub(crate) async fn revoke(
         &self,
         request: Request,
         is_final: impl Fn(&Response) -> bool,
     ) -> Response {
         let RouterState { peers, accounts, .. } = &*self.router;
+        if !accounts.are_required() {
+            return self.request(request).await;
+        }
         let misses_routers = |joined_at| accounts.stored.may_be_leased_before(joined_at);
         peers.revoke(request, self.config.peer_timeout(), misses_routers, is_final).await
     }

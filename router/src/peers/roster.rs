@@ -23,8 +23,8 @@ pub(crate) struct Attendance {
     pub(super) joined_at: Option<Instant>,
     /// When the latest router left without notice, unless it has returned.
     pub(super) last_departure: Option<Instant>,
-    /// Grows whenever a router returns that had left without notice.
-    n_returns: u64,
+    /// Grows whenever a router joins. It may have left before this one joined.
+    n_arrivals: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +39,15 @@ pub(super) struct Roster {
     presences: BTreeMap<u64, Presence>,
     /// When each router left without notice, if that was recently.
     departures: BTreeMap<u64, Instant>,
-    n_returns: u64,
+    n_arrivals: u64,
 }
 
 impl Roster {
     /// Applies the relay's latest list of routers.
     pub(super) fn update(&mut self, joined: &[u64], now: Instant) {
-        self.departures.retain(|router, since| {
-            self.n_returns += u64::from(joined.contains(router));
-            !joined.contains(router) && now < *since + MAX_ABSENCE
-        });
+        let is_new = |router| self.presences.get(router) != Some(&Presence::Joined);
+        self.n_arrivals += u64::from(joined.iter().any(is_new));
+        self.departures.retain(|it, since| !joined.contains(it) && now < *since + MAX_ABSENCE);
         for (router, presence) in &mut self.presences {
             if *presence == Presence::Joined && !joined.contains(router) {
                 *presence = Presence::Missing { until: now + REJOIN_GRACE };
@@ -66,7 +65,7 @@ impl Roster {
     /// The attendance, for a router that joined at this time.
     pub(super) fn attendance(&self, joined_at: Option<Instant>) -> Attendance {
         let last_departure = self.departures.values().max().copied();
-        Attendance { joined_at, last_departure, n_returns: self.n_returns }
+        Attendance { joined_at, last_departure, n_arrivals: self.n_arrivals }
     }
 
     /// Forgets the routers that have been missing for too long.

@@ -24,7 +24,7 @@ fn only_a_router_that_has_left_without_notice_is_waited_for() {
     roster.update(&[10, 20, 30, 40], start);
     roster.dismiss(40);
     roster.update(&[10, 20, 30], start);
-    assert_eq!(roster.attendance(None), Attendance::default());
+    assert_eq!(roster.attendance(None).last_departure, None);
     roster.update(&[10, 30], start);
     roster.expire(later);
     roster.update(&[10], later);
@@ -33,5 +33,8 @@ fn only_a_router_that_has_left_without_notice_is_waited_for() {
     roster.update(&[10, 20], later);
     assert_ne!(roster.attendance(None), both_absent, "a request must be sent again");
     roster.update(&[10, 20, 30], later);
-    assert_eq!(roster.attendance(None).last_departure, None);
+    let complete = roster.attendance(None);
+    assert_eq!(complete.last_departure, None);
+    roster.update(&[10, 20, 30, 50], later);
+    assert_ne!(roster.attendance(None), complete, "it may be returning too");
 }
