@@ -116,7 +116,7 @@ impl DataThread {
             spawn_local(join5(scripts, renames, transactions, relay, join(migration, users)))
         });
         let batching_task = spawn_local(Rc::clone(&worker.transactions).run());
-        spawn_local(tick(Rc::clone(&worker)));
+        spawn_local(tick(Rc::clone(&worker), standby.is_some()));
         if busy_polls {
             let thread = Rc::clone(&worker.thread);
             spawn_local(async move { thread.busy_poll.run(|| thread.now()).await });
@@ -181,13 +181,14 @@ async fn stop_reading(at: Instant, worker: Rc<Worker>) {
     worker.stop_reading_clients();
 }
 
-async fn tick(worker: Rc<Worker>) {
+async fn tick(worker: Rc<Worker>, shares_threads: bool) {
     let period =
         TICK_INTERVAL.min(worker.thread.config.shard_timeout / 4).max(Duration::from_millis(1));
     let thread = &worker.thread;
     let mut meter = LoadMeter::start();
     while !worker.is_stopped() {
         sleep(period).await;
+        user_store::extend_lease_while_busy(&worker, shares_threads);
         worker.tick();
         let sample = meter.sample(thread.busy_poll.take_polled_time());
         thread.router.active_workers.report(thread.number, sample);

@@ -20,6 +20,13 @@ impl Lease {
         self.until.is_some_and(|until| now < until).then_some(self.number)
     }
 
+    /// Like [`Self::renew`], but never starts a new lease.
+    pub(super) fn extend(&mut self, confirmed_at: Instant, now: Instant) {
+        if self.at(now).is_some() {
+            self.renew(confirmed_at, now);
+        }
+    }
+
     /// Records that the router had missed no change before `confirmed_at`.
     pub(super) fn renew(&mut self, confirmed_at: Instant, now: Instant) {
         if self.at(now).is_none() {
@@ -41,6 +48,8 @@ mod tests {
         assert_eq!([lease.at(start + LEASE / 2), lease.at(start + LEASE)], [Some(1), None]);
         lease.renew(start + LEASE / 2, start + LEASE / 2);
         assert_eq!(lease.at(start + LEASE), Some(1));
+        lease.extend(start + LEASE, start + LEASE * 3 / 2);
+        assert_eq!(lease.at(start + LEASE * 3 / 2), None);
         lease.renew(start + LEASE, start + LEASE * 3 / 2);
         assert_eq!(lease.at(start + LEASE * 3 / 2), Some(2));
     }

@@ -94,6 +94,11 @@ impl StoredUsers {
         }
     }
 
+    /// Extends a running lease, because no change can have been missed before this time.
+    pub(crate) fn extend_lease(&self, confirmed_at: Instant) {
+        self.known.lock().lease.extend(confirmed_at, Instant::now());
+    }
+
     /// Whether some router may have got a lease before this time.
     pub(crate) fn may_be_leased_before(&self, time: Instant) -> bool {
         let known = self.known.lock();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use resp::redis::{CommandResult, DEFAULT_USER, MARKER_DATABASE, Reply, USERS_KEY};
 use resp::{Command, Value};
+use ring::Point;
 use shard_api::UsersRecord;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -82,6 +83,18 @@ async fn read_when_due(worker: &Rc<Worker>) {
                 sleep(RETRY_DELAY).await;
             }
         }
+    }
+}
+
+/// A shard that runs a long command cannot answer, but neither can it store or relay a change. If
+/// the router `shares_threads` with shards, such a command also keeps it from asking.
+pub(super) fn extend_lease_while_busy(worker: &Worker, shares_threads: bool) {
+    let (RouterState { accounts, peers, .. }, table) = (&*worker.thread.router, worker.table());
+    let of_router = (shares_threads && shell::busy::is_busy()).then(Instant::now);
+    let of_record = || table.busy_at(UsersRecord::point()).min(peers.confirmed_at());
+    let of_shards = (!table.busy_at.is_empty()).then(|| table.busy_at(Point::MIN).max(of_record()));
+    if let Some(confirmed_at) = of_router.or(of_shards.flatten()) {
+        accounts.stored.extend_lease(confirmed_at);
     }
 }
 

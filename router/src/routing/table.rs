@@ -198,6 +198,12 @@ impl Table {
         self.busy_at.get(&shard.address).is_some_and(|at| at.elapsed() < BUSY_DURATION)
     }
 
+    /// When the shard that claims this point last said that it is busy with a long command.
+    pub(crate) fn busy_at(&self, point: Point) -> Option<Instant> {
+        let Owner::Claimed { shard, .. } = self.owners.get(point)? else { return None };
+        self.busy_at.get(&self.shard(*shard)?.address).copied()
+    }
+
     /// The name of the shard that claims this point.
     pub(crate) fn claimant(&self, point: Point) -> Option<&str> {
         let Owner::Claimed { shard, .. } = self.owners.get(point)? else { return None };

@@ -118,3 +118,19 @@ fn the_scripts_of_a_reader_are_cached_but_not_stored() {
     until("the writer's script is stored", || is_stored("return(3)"));
     assert!(!is_stored("return(1)") && !is_stored("return(2)"));
 }
+
+#[test]
+fn a_script_that_outlasts_the_lease_on_stored_users_logs_none_of_them_out() {
+    /// Longer than that lease. Nothing shows that it has passed, unless the test fails.
+    const SCRIPT_TIME: std::time::Duration = std::time::Duration::from_secs(12);
+    for options in ["--router-threads 1", "--separate-processes"] {
+        let cluster = Cluster::start(&format!("{options} --max-script-ms 60000"));
+        cluster.client(Role::Admin).check(&[("ACL SETUSER app on >pw-app ~* +@all", "+OK")]);
+        let mut runner = cluster.log_in("app pw-app").expect("a login");
+        runner.send_raw(testkit::Command::new(&["EVAL", "while true do end", "1", "k"]).raw());
+        std::thread::sleep(SCRIPT_TIME);
+        cluster.log_in("app pw-app").expect("a login").check(&[("SCRIPT KILL", "+OK")]);
+        assert!(runner.reply().starts_with('-'), "{options}");
+        runner.check(&[("PING", "+PONG")]);
+    }
+}
