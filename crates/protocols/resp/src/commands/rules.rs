@@ -174,7 +174,8 @@ impl Rules {
     /// deliberate, and so is `&*` without any keys, which can only be for a listener.
     pub(super) fn allows_event(&self, channel: &[u8], key: &[u8]) -> bool {
         let allows_key = |it: &Selector| it.allows_key(key, KeyPermission::Any);
-        let passes = |it: &Selector| it.keys.is_empty() || !it.has_all_channels() || allows_key(it);
+        let is_listener = || self.all().all(|it| it.keys.is_empty());
+        let passes = |it: &Selector| !it.has_all_channels() || allows_key(it) || is_listener();
         if self.selectors.is_empty() {
             // The subscription has been checked against the same rules.
             return passes(&self.root);

@@ -241,9 +241,13 @@ fn the_previous_release_gets_the_root_without_recent_names() {
 
 #[test]
 fn key_patterns_limit_the_events_of_a_user_with_all_channels() {
-    for (rules, gets_foreign) in
-        [("~shop:* &*", false), ("&*", true), ("~shop:* &__key*", true), ("%R~* &*", true)]
-    {
+    for (rules, gets_foreign) in [
+        ("~shop:* &*", false),
+        ("&*", true),
+        ("~shop:* &__key*", true),
+        ("%R~* &*", true),
+        ("~shop:* +@all (&* +@pubsub)", false),
+    ] {
         let rights = rights(rules);
         assert!(rights.receives(b"__keyspace@0__:shop:1", b"set"), "{rules}");
         assert!(rights.receives(b"news", b"billing:1"), "{rules}");
