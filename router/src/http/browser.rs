@@ -102,7 +102,11 @@ async fn keys(
     names.extend(found.names);
     let (rights, database) = (reader.permit.confirm()?, reader.hash.database);
     // A forbidden command fails the request instead, so that the database does not seem empty.
-    names.retain(|it| !matches!(check(&rights, database, &inspection(it)), Err(Denial::Key(_))));
+    // With selectors, the denial of a key may be that of a selector for another database.
+    names.retain(|name| {
+        let checked = check(&rights, database, &inspection(name));
+        !matches!(checked, Err(Denial::Key(_) | Denial::Database(..)))
+    });
     let mut keys = describe(&reader, &names).await?;
     keys.retain(|key| kind.is_none() || key.kind == kind);
     let response = json!({

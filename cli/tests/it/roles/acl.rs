@@ -71,7 +71,9 @@ fn the_rules_that_accompany_scripts_count_towards_the_size_of_a_transaction() {
 
 #[test]
 fn http_applies_the_same_rules() {
-    let cluster = start("exporter monitor pw-exporter\n", "");
+    let users = "exporter monitor pw-exporter\n\
+        user mixed on >pw-mixed (~shop:* db=0 +@all) (~* db=2 +@all)\n";
+    let cluster = start(users, "");
     let foreign = format!("key=billing:{CANARY}");
     for (user, line, expected) in [
         ("shop", "GET /kv/catalog:1", 200),
@@ -84,7 +86,9 @@ fn http_applies_the_same_rules() {
         ("shop", "GET /keys/prefixes", 403),
         ("shop", &format!("GET /keys/value?{foreign}"), 403),
         ("shop", &format!("GET /keys/download?{foreign}"), 403),
-        ("shop", &format!("GET /locate?{foreign}&inspect"), 403),
+        ("mixed", "GET /keys", 200),
+        ("mixed", "GET /locate?key=shop:1&inspect", 200),
+        ("mixed", &format!("GET /locate?{foreign}&inspect"), 403),
         ("shop", "GET /status", 403),
         ("shop", "POST /pipeline", 403),
         ("shop", "POST /snapshots", 403),
