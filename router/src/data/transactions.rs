@@ -179,7 +179,7 @@ impl Transactions {
         self.enqueue(request.context().client, job);
     }
 
-    /// Whether a nominee has handed back the scripts of this request lately.
+    /// Whether the scripts of this request have had a report lately.
     fn has_returned(&self, job: &Job) -> bool {
         let returned = &mut *self.returned_scripts.borrow_mut();
         !returned.is_empty() && job.fingerprint().is_some_and(|it| !returned.tries_shard(it))
@@ -315,7 +315,14 @@ impl Transactions {
     /// Delivers each completion together with its cost, which only the client's own worker records.
     fn pass_on(&self, completions: impl IntoIterator<Item = (Job, Completion)>) {
         let mut to_flush = Vec::new();
-        for (Job { origin, request, report, .. }, completion) in completions {
+        for (job, completion) in completions {
+            // A nominee hands back a script that has a report, which it would probably have again.
+            if job.report.borrow().is_some()
+                && let Some(script) = job.fingerprint()
+            {
+                self.returned_scripts.borrow_mut().record_escape(script);
+            }
+            let Job { origin, request, report, .. } = job;
             let cost = request.execution_time();
             if let Completion::Failed(_) = completion {
                 self.thread.counters.transactions.failures.add(1);

@@ -125,11 +125,6 @@ impl Forward {
             None if planted::is(Bug::RetryForwardedWrites) => Vec::new(),
             None => in_doubt(service, &self.entries, self.entries.len(), NOMINEE),
         };
-        // A script that has returned with a report would probably do so again.
-        let returned = self.entries.iter().skip(completions.len());
-        for script in returned.filter_map(|entry| entry.job.fingerprint()) {
-            service.returned_scripts.borrow_mut().record_escape(script);
-        }
         completions.resize_with(self.entries.len(), || None);
         // Whatever has come back runs here, so no request can circle between workers.
         self.entries.iter_mut().for_each(|entry| entry.job.may_be_forwarded = false);
