@@ -102,6 +102,7 @@ impl ClientState {
                 Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
                 Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.reject_command();
+                    self.audit_if_aborted();
                     self.push_reply(|out| refusal.encode(out));
                 }
                 Err(error) => {
@@ -349,6 +350,7 @@ impl ClientState {
             self.thread.counters.calls.record_rejection(spec.id);
             self.audit_rejection(spec, command);
         }
+        self.audit_if_aborted();
         if self.queue_reply(|out| encode::error(out, error)) {
             // In a transaction, it also fails the writes.
             let is_read =

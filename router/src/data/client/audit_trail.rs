@@ -192,9 +192,18 @@ impl ClientState {
             return pending.cancel();
         }
         pending.assume(ABORTED);
-        // An aborted transaction keeps no commands, and its reply has no elements.
         let index = self.session.transaction().commands.len().saturating_sub(1);
         self.audit.queued.push((index, pending));
+        self.audit_if_aborted();
+    }
+
+    /// Logs the commands of a transaction that can no longer run. Its memory has been released, so
+    /// nothing would bound that of their entries.
+    #[cold]
+    pub(crate) fn audit_if_aborted(&mut self) {
+        if self.session.transaction().is_aborted() {
+            self.audit.queued.drain(..).for_each(|(_, pending)| pending.finish("EXECABORT"));
+        }
     }
 
     /// Makes the outcomes of the queued commands depend on the next reply, which is that of EXEC.

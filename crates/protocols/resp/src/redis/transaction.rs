@@ -159,6 +159,11 @@ impl Transaction {
         self.n_bytes -= self.watched.drain(..).map(|watched| watched.key.len()).sum::<usize>();
     }
 
+    /// Whether EXEC will fail, because a command was rejected.
+    pub const fn is_aborted(&self) -> bool {
+        matches!(self.state, State::Aborted)
+    }
+
     /// Aborts the open transaction, if any, because a command was rejected.
     pub(super) fn abort(&mut self) {
         if self.state != State::None {
