@@ -192,12 +192,6 @@ async fn drive<T>(owner: &impl Owner<T>, connection: &mut ShardConnection) -> io
             if channel.has_timed_out() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            // A leader that is leaving has all its requests from before the next term.
-            if connection.is_superseded() && !channel.queue.borrow().is_leaving() {
-                // This tells the owner that the shard has not crashed.
-                channel.queue.borrow_mut().on_leaving();
-                return Poll::Ready(Err(io::Error::other("another replica has a higher term")));
-            }
             let now = channel.thread.now();
             // Read before writing: the shard may have announced that it accepts no more requests.
             let mut is_reading = owner.poll_read(connection, cx)?.is_ready();
@@ -213,6 +207,16 @@ async fn drive<T>(owner: &impl Owner<T>, connection: &mut ShardConnection) -> io
                 || queue.is_empty() && (channel.is_retired() || queue.is_leaving())
             {
                 return Poll::Ready(Ok(()));
+            }
+            // What it has been sent is from before the router knew of the next term. Its input may
+            // yet say that it is leaving in an orderly way.
+            if connection.is_superseded() && !queue.is_leaving() {
+                if is_reading {
+                    continue;
+                }
+                // This tells the owner that the shard has not crashed.
+                queue.on_leaving();
+                return Poll::Ready(Err(io::Error::other("another replica has a higher term")));
             }
             let flush = |output: &mut Output| output.poll_flush(&mut connection.stream, cx);
             // If the flush is pending, the task is woken to continue it.

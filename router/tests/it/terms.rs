@@ -39,14 +39,12 @@ fn every_connection_offers_the_highest_term_until_a_leader_disproves_it() {
 }
 
 #[test]
-fn no_reply_is_accepted_from_a_leader_once_a_follower_has_reported_a_higher_term() {
+fn no_command_goes_to_a_leader_once_a_follower_has_reported_a_higher_term() {
     let world = World::start(1);
     let leader = elect(&world, 4);
     let (mut reader, mut other) = (world.client(), world.client());
     assert_eq!(reader.call("SET k old"), "OK");
-    leader.hold_only(|spec| matches!(spec.id, Id::Get | Id::RingkvHello));
-    reader.send_all(["GET k"]);
-    until("the read has reached the leader", || leader.state().held > 0);
+    leader.hold_only(|spec| spec.id == Id::RingkvHello);
 
     // The ring's epoch shows when the router has this membership.
     world.memberships.send_modify(|membership| {
@@ -56,7 +54,7 @@ fn no_reply_is_accepted_from_a_leader_once_a_follower_has_reported_a_higher_term
     });
     let epoch = format!("ringkv_ring_epoch:{}", world.memberships.borrow().document.epoch);
     until("the router knows", || other.call("INFO cluster").contains(&epoch));
-    leader.hold_only(|spec| spec.id == Id::RingkvHello);
+    reader.send_all(["GET k"]);
     until("the leader is told", || leader.state().offered_terms.contains(&5));
 
     let mut direct = Client::connect(leader.shard.addresses.resp.port());
