@@ -11,7 +11,6 @@ use kvnode::{
     Access, Addresses, Config, DatabasePolicy, HandoffLimits, LeaseDuration, Policies,
     ReplicaAssignment, ReplicaConfig, RingSource, RunError, ScanPauses, StoreConfig,
 };
-use shard_api::SecretFile;
 use shell::private_dir::{self, Audience};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
@@ -169,19 +168,16 @@ fn failure(error: RunError) -> Failure {
 }
 
 fn configure(mut args: NodeArgs) -> Result<Config, Failure> {
-    // A pod takes the token as its password, because users' rules may restrict the single one. The
-    // token's file is no valid password while a rotation has added a second line.
-    let takes_token =
-        args.kubernetes.is_some() || args.access.password_file == args.access.token_file;
-    let stand_in = args.access.token_file.clone().filter(|_| takes_token);
-    args.access.password_file.take_if(|_| stand_in.is_some());
+    // A pod takes the token as its password, because users' rules may restrict the single one.
+    if args.kubernetes.is_some() && args.access.token_file.is_some() {
+        args.access.password_file.clone_from(&args.access.token_file);
+    }
     let (token, password) = args.access.read()?;
     if password.is_some() && token.is_none() {
         let text = "--password-file requires --token-file, or routers could not connect; use the \
                     same token for all shards and routers";
         return Err(Failure::usage(text));
     }
-    let password = password.or_else(|| stand_in.map(SecretFile::unchecked));
     let access = Access { token, password, tls: args.access.internal_tls()? };
     check_exposure(&args, &access)?;
     let metrics_address = metrics_address(&args)?;

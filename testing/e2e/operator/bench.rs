@@ -229,11 +229,11 @@ impl Bench {
         .await
     }
 
-    /// The generated password, which the shards accept too.
+    /// The token, which is the password of the shards.
     async fn access(&self) -> anyhow::Result<Access> {
-        let [password] =
-            secret(&self.api, &self.namespace, &format!("{CLUSTER}-auth"), ["password"]).await?;
-        Ok(Access { tls: None, password: Some(password) })
+        let name = format!("{CLUSTER}-internal");
+        let [token] = secret(&self.api, &self.namespace, &name, ["token"]).await?;
+        Ok(Access { tls: None, password: token.lines().next().map(str::to_owned) })
     }
 
     fn addresses(&self) -> BTreeMap<String, String> {

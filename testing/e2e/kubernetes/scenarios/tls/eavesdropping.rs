@@ -1,6 +1,8 @@
 //! Shell. With TLS, the cluster's traffic reveals no key, value, password or token.
 
 use anyhow::{Context, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use e2e::contents::{self, Contents, Record};
 use e2e::resp::Client;
 use e2e::transport::Tls;
@@ -30,7 +32,7 @@ fn a_capture_reveals_secrets_only_without_tls() -> anyhow::Result<()> {
         ensure!(seen.is_empty(), "the capture with TLS contains: {seen:?}");
         // The control shows that the capture would have found each of them.
         let seen = revealed(namespace, "open", Value::Null)?;
-        let all = ["a key", "a value", "a user's password", "the password", "the token"];
+        let all = ["a key", "a value", "a user's password", "the Jobs' login", "the token"];
         ensure!(seen == all, "the capture without TLS contains only: {seen:?}");
         Ok(())
     })
@@ -52,13 +54,15 @@ fn revealed(namespace: &Namespace, name: &str, tls: Value) -> anyhow::Result<Vec
     let packets = capture.stop()?;
     println!("    {name}: captured about {} KiB", packets.len() / 1024);
 
-    let password = secrets::text(&cluster.kubectl, &format!("{name}-auth"), "password")?;
+    let secret = format!("{name}-user-ringkv-operator");
+    let password = secrets::text(&cluster.kubectl, &secret, "password")?;
+    let login = STANDARD.encode(format!("ringkv-operator:{password}"));
     let token = secrets::text(&cluster.kubectl, &format!("{name}-internal"), "token")?;
     let secrets = [
         ("a key", KEY_PREFIX),
         ("a value", VALUE_PREFIX),
         ("a user's password", USER_PASSWORD),
-        ("the password", password.trim()),
+        ("the Jobs' login", login.as_str()),
         ("the token", token.trim()),
     ];
     cluster.delete()?;
