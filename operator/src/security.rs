@@ -99,6 +99,8 @@ pub(crate) struct Input<'a> {
     pub(crate) user_answers: &'a BTreeMap<String, users::Answer>,
     /// The routers' copy of the users in the previous reconcile, which outlives its deletion.
     pub(crate) remembered_users: Option<&'a Data>,
+    /// The password in the Secret of the operator's user, which a failure may have left behind.
+    pub(crate) published_password: Option<&'a [u8]>,
     /// The password that the operator's user gets if it needs a new one.
     pub(crate) random_password: &'a Secret,
     /// Whether the cluster has no StatefulSet yet, and so no process to stay compatible with.

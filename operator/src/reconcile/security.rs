@@ -18,7 +18,7 @@ use tls::Mode;
 use super::context::name_of;
 use super::credentials::random_secret;
 use super::{BLOCKED_INTERVAL, Reconcile, now};
-use crate::build::USERS;
+use crate::build::{PASSWORD, USERS};
 use crate::condition::ConditionState;
 use crate::error::ReconcileError;
 use crate::events;
@@ -154,6 +154,10 @@ impl Reconcile<'_> {
         };
         // Pods outlive a StatefulSet that is deleted with --cascade=orphan.
         let has_run = self.has_run();
+        let secrets = self.context.watched.secrets_of(&cluster.namespace, &cluster.name);
+        let login =
+            secrets.iter().find(|it| it.name_any() == cluster.names().operator_login_secret());
+        let published = login.and_then(|it| it.data.as_ref()?.get(PASSWORD));
         let input = Input {
             cluster,
             requests: resource.annotations(),
@@ -163,6 +167,7 @@ impl Reconcile<'_> {
             answers: &self.memory.security.prober.answers,
             user_answers: &self.memory.security.user_prober.answers,
             remembered_users: self.memory.security.for_clients.get(&Kind::Users),
+            published_password: published.map(|it| it.0.as_slice()),
             random_password: &random_secret(),
             is_new: snapshot.stateful_set.as_ref().is_none_or(is_of_predecessor)
                 && (!has_run || snapshot.peers.is_empty()),

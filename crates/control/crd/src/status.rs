@@ -269,7 +269,7 @@ pub enum ConditionType {
     Restored,
     /// Every running pod uses the TLS settings that the spec asks for.
     Tls,
-    /// The routers were given the current contents of `auth.usersSecret`.
+    /// Every running router has loaded the current contents of `auth.usersSecret`.
     Users,
     /// Exactly the databases in `colocatedDatabases` are colocated.
     Colocated,

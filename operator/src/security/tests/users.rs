@@ -183,6 +183,11 @@ fn a_replaced_password_works_for_as_long_as_a_job_may_use_it() {
     world.settle();
     assert!(new != old && accepts(&world, &old) && accepts(&world, &new));
     world.peers.pop();
+    world.published_password = Some(old.reveal().to_vec());
+    world.settle();
+    assert!(accepts(&world, &old), "the Secret could not be written");
+    world.published_password = Some(new.reveal().to_vec());
+    world.now += MAX_PROPAGATION;
     world.settle();
     assert!(!accepts(&world, &old) && accepts(&world, &new));
     assert_eq!(operator_password(&world.stored), Some(new));

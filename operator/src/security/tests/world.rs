@@ -30,6 +30,7 @@ pub(super) struct World {
     /// The internal files and the files for clients that each peer has loaded.
     pub(super) loaded: Vec<[Files; 2]>,
     pub(super) answers: BTreeMap<String, Reports>,
+    pub(super) published_password: Option<Vec<u8>>,
     pub(super) user_answers: BTreeMap<String, Answer>,
     /// The copy of the users that the operator has in memory.
     pub(super) remembered_users: Option<Data>,
@@ -68,6 +69,7 @@ impl World {
             loaded,
             answers,
             user_answers: BTreeMap::new(),
+            published_password: None,
             remembered_users: None,
             n_reconciles: 0,
             own,
@@ -132,6 +134,7 @@ impl World {
             answers: &self.answers,
             user_answers: &self.user_answers,
             remembered_users: self.remembered_users.as_ref(),
+            published_password: self.published_password.as_deref(),
             random_password: &Secret::new(format!("a{:063x}", self.n_reconciles).as_bytes())
                 .unwrap(),
             is_new: self.peers.is_empty(),

@@ -60,6 +60,13 @@ impl Login {
 
     /// Takes the steps that change the line.
     pub(super) fn prepare(&mut self, input: Input<'_>, is_needed: bool) {
+        // The time counts from when the Secret has the new password.
+        if let Some((password, since)) = &mut self.retired
+            && self.current.is_some()
+            && input.published_password == Some(password.as_bytes())
+        {
+            *since = input.now;
+        }
         // A Job reads its password once. The archiver reads it again after a refusal.
         let secret = input.cluster.names().operator_login_secret();
         let mut jobs = input.peers.iter().filter(|it| it.component != Component::Archiver);

@@ -12,7 +12,9 @@ use crate::security::rollout::{Lag, MAX_PROPAGATION, list};
 
 /// Whether all routers are of this release. `assumed` holds until their answers tell.
 pub(super) fn are_routers_current(input: Input<'_>, assumed: bool) -> bool {
-    let answers = Vec::from_iter(routers(input).map(|(_, answer)| answer));
+    // On a lost node, a pod stays terminating for good.
+    let live = routers(input).filter(|(peer, _)| peer.deadline.is_none_or(|it| input.now <= it));
+    let answers = Vec::from_iter(live.map(|(_, answer)| answer));
     let are_all_current = answers.iter().all(|it| matches!(it, Some(Answer::Loaded(_))));
     names(input).is_none() && (assumed || are_all_current && !answers.is_empty())
 }
