@@ -43,8 +43,9 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
     } else {
         let name = request.extensions().get::<CertificateName>().map(|name| name.0.clone());
         match router.implicit_user(name.as_deref(), || caller.clone()).await {
-            Some(user) => user,
-            None => return refuse("password required"),
+            Some(user) if user.name != DEFAULT_USER || user.rights.rules().have_access() => user,
+            // Also if `default` may only PING: a browser asks for a login only after a 401.
+            _ => return refuse("password required"),
         }
     };
     // A web page could reach a user who needs no password by DNS rebinding.

@@ -48,7 +48,7 @@ fn a_user_has_only_its_commands_keys_and_channels() {
     ]);
     let mut admin = cluster.client(Role::Admin);
     let info = admin.call("INFO stats");
-    for field in ["cmd:3\r", "key:6\r", "channel:2\r"] {
+    for field in ["cmd:4\r", "key:7\r", "channel:2\r"] {
         assert!(info.contains(&format!("acl_access_denied_{field}")), "{field}: {info}");
     }
     let log = admin.call("ACL LOG 3");
@@ -196,7 +196,9 @@ fn nopass_works_only_if_the_owner_has_opted_out_of_logins() {
 fn a_user_for_health_checks_needs_no_password() {
     let cluster = start("user health on nopass -@all +ping\nuser default on nopass +ping\n", "");
     Client::connect(cluster.local.resp).check(&[("PING", "+PONG"), ("GET shop:1", NO_COMMAND)]);
-    assert_eq!(request(cluster.local.http, &basic("shop:wrong"), "GET /status", "").0, 401);
+    for authorization in [String::new(), basic("shop:wrong")] {
+        assert_eq!(request(cluster.local.http, &authorization, "GET /status", "").0, 401);
+    }
     let mut probe = cluster.log_in("health anything").expect("a login");
     probe.check(&[("PING", "+PONG"), ("DBSIZE", NO_COMMAND)]);
     assert_eq!(request(cluster.local.http, &basic("health:x"), "GET /status", "").0, 403);
