@@ -49,7 +49,8 @@ fn default_has_the_rights_that_the_acl_commands_show_with_each_of_its_passwords(
         cluster.write("users", &format!("admin admin pw-admin\n{line}\n"));
         let mut listed =
             || admin.call("ACL LIST").split_once("user default ").unwrap().1.to_owned();
-        until(line, || listed().contains(rights));
+        // The rules of a reader start like those of an admin.
+        until(line, || listed().contains(rights) && !(may_flush && listed().contains("-@write")));
         assert!(listed().starts_with("on ") && listed().contains(hash), "{}", listed());
         assert_eq!(admin.call("ACL DRYRUN default FLUSHALL") == "OK", may_flush, "{line}");
         let passwords =

@@ -187,17 +187,12 @@ fn narrowing_a_role_applies_to_open_connections() {
 }
 
 #[test]
-fn a_mistyped_line_is_refused_with_its_number_and_the_previous_users_stay() {
+fn a_mistyped_line_is_refused_with_its_number_and_its_user_stays_as_it_was() {
     let cluster = Cluster::with_users(&format!("{CONFINED_USER}audit read:3 pw-audit"), 1, "");
     cluster.write("users", "audit write pw-audit\nshop write:3, 1 pw-shop\n");
     until("the error is logged", || cluster.local.output().contains("line 2: "));
     cluster.client_in("shop", 3).check(&[("SET key 1", "+OK"), ("SELECT 1", NO_DATABASE)]);
-    cluster.client_in("audit", 3).check(&[
-        ("DEL key", "-NOPERM"),
-        ("FLUSHDB", "-NOPERM"),
-        ("SELECT 4", NO_DATABASE),
-        ("GET key", "$1 1"),
-    ]);
+    cluster.client_in("audit", 3).check(&[("DEL key", ":1"), ("SELECT 4", "+OK")]);
     assert!(cluster.log_in("shop 1").is_none());
 
     cluster.write("users", "audit read pw-audit\nshop write 3 pw-shop\n");
