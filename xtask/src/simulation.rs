@@ -34,10 +34,13 @@ const WORKLOADS: [&str; 7] =
 /// schedules, so each workload meets each schedule.
 const REPLICATED_WORKLOADS: [&str; 7] =
     ["transactions", "types", "queues", "transactions", "strings", "pipelines", "cache"];
+/// Each of these has a schedule of its own, and also runs with one replicated seed in twenty.
+const SPECIAL_RUNS: [&str; 2] = ["--workload users", "--stopped-clock terms"];
+const SPECIAL_RUN_EVERY: usize = 20;
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even a short campaign must reach.
-const COMMON_SITUATIONS: [&str; 19] = [
+const COMMON_SITUATIONS: [&str; 20] = [
     "FailoverDuringHandoff",
     "FieldExpired",
     "FieldTtlsTakenOver",
@@ -55,6 +58,7 @@ const COMMON_SITUATIONS: [&str; 19] = [
     "UndeclaredKeys",
     "UnitCommitted",
     "UnitFellBack",
+    "UserRevoked",
     "WatchHeld",
     "WriterSharedKey",
 ];
@@ -93,7 +97,11 @@ impl Campaign {
             .map(|seed| (flags(seed, workload_of(seed)), is_replayed(seed)));
         let replicated = (self.from..self.from + self.replicated)
             .map(|seed| (replicated_flags(seed), is_replayed(seed)));
-        unreplicated.chain(replicated).collect()
+        let special = (self.from..self.from + self.replicated).step_by(SPECIAL_RUN_EVERY);
+        let special = special.flat_map(|seed| {
+            SPECIAL_RUNS.map(|it| (format!("--seed {seed} {it} --replicated"), is_replayed(seed)))
+        });
+        unreplicated.chain(replicated).chain(special).collect()
     }
 
     fn must_reach(self, situation: &str) -> bool {

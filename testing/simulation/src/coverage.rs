@@ -123,6 +123,12 @@ pub(crate) enum Situation {
     FieldTtlsTakenOver,
     /// A client replaced a function, and at once called it on another connection.
     FunctionReplaced,
+    /// A revocation was acknowledged for a user who had logged in on every router.
+    UserRevoked,
+    /// The same, while one of them was still cut off or frozen.
+    RevokedDuringRouterOutage,
+    /// A stored user's connection outlasted a failover.
+    LoginOutlastedFailover,
     ArchiverKilled,
     /// A cut in the fault phase became a restore point.
     PointDuringFaults,

@@ -18,6 +18,7 @@ pub(crate) mod shard;
 mod subscriber;
 mod transactions;
 pub(crate) mod types;
+mod users;
 
 use std::rc::Rc;
 
@@ -46,6 +47,7 @@ pub(crate) async fn run_client(shared: Rc<Shared>, number: usize) -> turmoil::Re
         Workload::Transactions | Workload::Pipelines => transactions::run(&shared, number).await,
         Workload::Types => types::run(&shared, number).await,
         Workload::Cache => cache::run(&shared, number).await,
+        Workload::Users => users::run(&shared, number).await,
     };
     outcome.map_err(ClientFailure)?;
     shared.n_finished.set(shared.n_finished.get() + 1);

@@ -46,7 +46,7 @@ struct Arguments {
     #[arg(long, value_enum, default_value_t)]
     workload: Workload,
     /// Give each shard three replicas.
-    #[arg(long)]
+    #[arg(long, required_if_eq("workload", "users"))]
     replicated: bool,
     /// Pause the leaders' machines together with their clocks, instead of the usual faults.
     #[arg(long, value_enum, requires = "replicated")]

@@ -53,6 +53,8 @@ pub(crate) enum Workload {
     Pipelines,
     /// Overfill databases that evict, let hash fields expire, and replace functions.
     Cache,
+    /// Create stored users, use them through every router, and revoke them.
+    Users,
 }
 
 impl Workload {
@@ -75,6 +77,8 @@ pub(crate) enum Loss {
 pub(crate) enum StoppedClock {
     /// By leases, which assume a running clock. The run may find a stale read.
     Leases,
+    /// By leases, but every router hears of the new term.
+    Terms,
     /// By a quorum, as with `--leases false`.
     Quorum,
 }

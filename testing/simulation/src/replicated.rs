@@ -8,6 +8,7 @@ mod observer;
 mod schedule;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use handoff::Side;
@@ -72,6 +73,12 @@ impl Cluster for World {
                 Step::Wait(ms) => self.run_until(self.now_ms() + ms)?,
                 Step::Scale => self.scale(),
                 Step::Strike(fault, length_ms) => self.strike_any(fault, length_ms),
+                Step::RouterOutage(fault, length_ms) => {
+                    let now = self.infrastructure.now();
+                    let outage = now..now + Duration::from_millis(length_ms);
+                    self.shared.router_outage.replace(Some(outage));
+                    self.strike_any(fault, length_ms);
+                }
                 Step::Ambush(state, fault, length_ms) => self.ambush(state, fault, length_ms)?,
                 Step::Endure(fault, length_ms) => self.endure(fault, length_ms)?,
                 Step::ExpectNewLeader(fault, length_ms) => {
@@ -117,8 +124,10 @@ impl World {
     pub(crate) fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
         // The plan has already drawn from the sequence of `seed`.
         let mut rng = Rng::new(!seed);
-        let mut schedule = if shared.plan.stopped_clock.is_some() {
-            Schedule::with_stopped_clocks(&mut rng)
+        let mut schedule = if let Some(mode) = shared.plan.stopped_clock {
+            Schedule::with_stopped_clocks(mode, &mut rng)
+        } else if shared.workload == Workload::Users {
+            Schedule::for_users(seed, &mut rng)
         } else if shared.workload.spans_shards() {
             Schedule::for_transactions(seed, &shared.plan, &mut rng)
         } else {

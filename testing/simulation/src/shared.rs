@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -102,6 +103,8 @@ pub(crate) struct Shared {
     pub(crate) reports: RefCell<Hosts>,
     /// The router that was killed or frozen last.
     pub(crate) failed_router: Cell<Option<usize>>,
+    /// When a router is cut off or frozen for longer than it may trust its stored users.
+    pub(crate) router_outage: RefCell<Option<Range<Duration>>>,
     /// The latest process of each router.
     pub(crate) routers: RefCell<BTreeMap<usize, Process>>,
     /// Whether the fault phase has ended.
@@ -170,6 +173,7 @@ impl Shared {
             is_settled: Cell::new(false),
             reports: RefCell::default(),
             failed_router: Cell::new(None),
+            router_outage: RefCell::default(),
             routers: RefCell::default(),
             is_healed: Cell::new(false),
             has_backup_ended: Cell::new(false),

@@ -54,6 +54,9 @@ pub(crate) enum Invariant {
     EvictionByPolicy,
     FieldsExpireOnTime,
     NoStaleFunction,
+    // Users.
+    RevokedEverywhere,
+    NoNeedlessLogout,
 }
 
 impl Invariant {

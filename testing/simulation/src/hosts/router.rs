@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use router::{Config, PipelineOrder, Source};
+use shard_api::{NoPassword, UsersFile};
 use shell::simulation::Process;
 use tokio::task::LocalSet;
 
 use super::{HTTP_PORT, RESP_PORT, any, directory, discovery};
-use crate::plan::Host;
+use crate::plan::{Host, Workload};
 use crate::shared::Shared;
 
 /// Runs the router until the simulation crashes the host.
@@ -19,6 +20,12 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     config.threads = shared.plan.workers[number];
     if shared.plan.orders_per_key {
         config.options.pipeline_order = PipelineOrder::PerKey;
+    }
+    if shared.workload == Workload::Users {
+        // Stored users need a users file. With this one, the other clients need not log in.
+        let path = shared.new_dir(&name)?.join("users");
+        std::fs::write(&path, "user default on nopass ~* &* +@all")?;
+        config.users = Some(UsersFile::open(path, NoPassword::Allowed)?);
     }
     shared.log(&format!("{name} starts with {} workers", config.threads));
     let process = Process::new(&name, turmoil::lookup(name.as_str()));

@@ -1,7 +1,7 @@
 //! Pure. The faults of a replicated run. A fault aims at the leader or the followers of a shard,
 //! and turns into effects on machines only when it strikes.
 
-use crate::plan::{Host, MACHINES, Plan, Rng};
+use crate::plan::{Host, MACHINES, Plan, Rng, StoppedClock};
 
 /// The most that a clock runs fast or slow, in parts per million. Two clocks then differ by just
 /// under the 10% that leases tolerate.
@@ -25,7 +25,7 @@ pub(super) enum Fault {
     /// Leaves the leader with one router, while its clock is slow and those of the others are fast.
     IsolateLeader,
     /// Pauses the leader's machine and its clock, as a hypervisor can. It resumes with one router,
-    /// which has not heard of its successor.
+    /// which cannot reach its successor.
     StopLeaderClock,
     /// The leader can send to the other machines, but not receive from them.
     DeafLeader,
@@ -52,6 +52,8 @@ pub(super) enum Fault {
     SkewLeaderClock,
     KillRouter,
     FreezeRouter,
+    /// Cuts a router off from all machines, but not from its clients.
+    IsolateRouter,
     KillController,
 }
 
@@ -151,7 +153,13 @@ impl Fault {
                 effects
             }
             Self::StopLeaderClock => {
-                let cuts = [cut(own, peers.clone()), cut(Host::Router(0), peers)].concat();
+                let mut cuts = cut(own, peers.clone());
+                if plan.stopped_clock == Some(StoppedClock::Terms) {
+                    // Whichever follower wins, the other one reports the new term.
+                    cuts.extend(cut(Host::Router(0), [Host::Shard(rng.one_of(&followers))]));
+                } else {
+                    cuts.extend(cut(Host::Router(0), peers));
+                }
                 let paused = vec![Effect::Freeze(leader), Effect::Drift(leader, STOPPED_PPM)];
                 return [paused, vec![Effect::Drift(leader, 0)]]
                     .map(|effects| [effects, cuts.clone()].concat())
@@ -186,6 +194,7 @@ impl Fault {
             Self::SkewLeaderClock => skew(leader, plan, rng).into(),
             Self::KillRouter => vec![Effect::Kill(Host::Router(rng.below(plan.routers)))],
             Self::FreezeRouter => vec![Effect::FreezeRouter(rng.below(plan.routers))],
+            Self::IsolateRouter => cut(Host::Router(rng.below(plan.routers)), peers.chain([own])),
             Self::KillController => vec![Effect::Kill(Host::Coordinator(0))],
         }]
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use handoff::{Side, SourceState, TargetState};
 
 use super::fault::Fault;
-use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, Plan, REPLICAS, Rng};
+use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, Plan, REPLICAS, Rng, StoppedClock};
 
 /// One step of the fault phase. A fault lasts for the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub(super) enum Step {
     Ambush(Side, Fault, u64),
     /// Runs a fault to its end, starting from a healthy cluster.
     Endure(Fault, u64),
+    /// Like [`Self::Strike`], for a fault that outlasts a router's trust in its stored users.
+    RouterOutage(Fault, u64),
     /// Checks that another leader serves before the fault would end, and then heals it.
     ExpectNewLeader(Fault, u64),
     /// Checks that the leader outlasts the fault.
@@ -105,14 +107,34 @@ impl Schedule {
     }
 
     /// Pauses one leader after another, for longer than an election takes.
-    pub(super) fn with_stopped_clocks(rng: &mut Rng) -> Self {
-        let pause = |_| Step::Endure(Fault::StopLeaderClock, rng.between(600, 3_000).into());
+    pub(super) fn with_stopped_clocks(mode: StoppedClock, rng: &mut Rng) -> Self {
+        // An election that is still undecided when the leader resumes is news to every router.
+        let min_ms = if mode == StoppedClock::Terms { 2_000 } else { 600 };
+        let pause = |_| Step::Endure(Fault::StopLeaderClock, rng.between(min_ms, 3_000).into());
         Self {
             leases: [Some(400); MACHINES],
             reads_without_lease: None,
             replace_after: Duration::from_secs(600),
             steps: (0..REPLICAS).map(pause).collect(),
         }
+    }
+
+    /// Runs short failovers, then a router's long outage with another failover, and random faults.
+    pub(super) fn for_users(seed: u64, rng: &mut Rng) -> Self {
+        let failover = |rng: &mut Rng| {
+            let fault = Step::Strike(rng.one_of(Fault::DEPOSING), rng.between(600, 1_500).into());
+            [fault, Step::Wait(3_000)]
+        };
+        let mut steps = vec![Step::Wait(2_000)];
+        steps.extend((0..REPLICAS).flat_map(|_| failover(rng)));
+        let fault = rng.one_of(&[Fault::IsolateRouter, Fault::IsolateRouter, Fault::FreezeRouter]);
+        let length_ms = rng.between(12_000, 24_000);
+        let failover_ms = rng.between(0, length_ms);
+        steps.extend([Step::RouterOutage(fault, length_ms.into()), Step::Wait(failover_ms.into())]);
+        steps.extend(failover(rng));
+        steps.push(Step::Wait((length_ms - failover_ms).into()));
+        steps.extend(random_steps(rng));
+        Self { steps, ..Self::of(seed, rng) }
     }
 
     /// Like [`Self::of`], but interrupts commits just before the ring changes, so that
