@@ -308,7 +308,7 @@ fn the_routers_keep_the_last_valid_users() {
     let condition = world.reconcile().summary.users.unwrap();
     assert!(!condition.is_true && condition.message.contains("line 1"), "{condition:?}");
     let good = world.stored[&Kind::Users].clone();
-    assert!(world.users_file().starts_with(b"app write a-long-password\n"));
+    assert_eq!(confined_users::given(&world), "app write a-long-password\n");
     world.spec = json!({});
     world.peers[2].secrets.push("demo-router-users".to_owned());
     world.reconcile();
