@@ -60,7 +60,7 @@ fn administration_is_recorded_by_default_and_refusals_are_summed() {
         assert!(child.wait_with_output().expect("an exit").status.success());
         expect_entry(
             &cluster,
-            &["user=\"admin\"", &name, r#"action="POST /snapshots" outcome="ok""#],
+            &["user=\"admin\"", &name, r#"action="POST /snapshots""#, r#"outcome="ok""#],
         );
     }
 

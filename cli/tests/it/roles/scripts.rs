@@ -46,11 +46,13 @@ fn an_open_connection_stops_a_script_on_its_own_thread() {
         let [mut victim, mut admin] = [Role::Write, Role::Admin].map(|role| cluster.client(role));
         let id = victim.call("CLIENT ID");
         let address = victim.stream().local_addr().expect("an address").to_string();
-        let endless = format!("redis.call('SET', 'k', {number}) while true do end");
+        let endless = format!(
+            "redis.call('SET', 'k', 1) redis.log(0, 'started-' .. {number}) while true do end"
+        );
         victim.send_raw(Command::new(&["EVAL", &endless, "1", "k"]).raw());
-        until("the script runs", || {
-            admin.call(&format!("CLIENT LIST ID {id}")).contains("cmd=eval")
-        });
+        // A command that the worker reads together with the script would have to wait for it.
+        until("the script runs", || cluster.local.output().contains(&format!("started-{number}")));
+        assert!(admin.call(&format!("CLIENT LIST ID {id}")).contains("cmd=eval"));
         let kill = kill.replace("{id}", &id).replace("{address}", &address);
         until(&kill, || ["OK", "1"].contains(&admin.call(&kill).as_str()));
         assert!(victim.receive().is_none_or(|reply| reply.contains("killed")));
