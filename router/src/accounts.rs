@@ -188,7 +188,7 @@ impl Accounts {
         let single = self.password.as_ref().map(|single| single.check(name, password));
         let directory = self.directory();
         let (user, refusal) = match single.unwrap_or(PasswordCheck::Incorrect) {
-            // An admin's connection outlives its line, whereas a restricted one must not gain by that.
+            // An admin's connection outlives its line. A restricted one must not gain by that.
             correct @ PasswordCheck::Correct(_) => match directory.user(DEFAULT_USER) {
                 Some(user) if user.rights.role() == Role::Admin => return correct,
                 user => (user, PasswordCheck::Incorrect),

@@ -272,8 +272,7 @@ fn poll(
     client.waker.borrow_mut().clone_from(cx.waker());
     let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
-        let now = worker.thread.now();
-        worker.apply_overdue_users();
+        let now = worker.start_serving();
         let state = &mut *client.state.borrow_mut();
         state.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {

@@ -21,7 +21,7 @@ use crate::state::RouterState;
 
 /// While there are stored users, a router reads their revision this often, which renews its lease.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay after a read has failed. A failover must not use up much more of a lease than it takes.
+/// The delay after a read has failed. It is short, because the lease is running out.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const NO_LOGINS: &str = "ERR this cluster requires no login, so a user would restrict nobody; give \

@@ -258,12 +258,15 @@ impl Worker {
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
-    /// Applies the users if ticks have been missed, as after the process was suspended.
+    /// Returns the time for a client's next commands. If ticks have been missed, as after the
+    /// process was suspended, it first applies the users.
     #[inline]
-    pub(crate) fn apply_overdue_users(&self) {
+    pub(crate) fn start_serving(&self) -> Instant {
+        let now = self.thread.now();
         if self.thread.stall_clock.elapsed_micros() >= self.users_due_micros.get() {
             self.apply_users();
         }
+        now
     }
 
     /// Applies the users to the clients, if they have changed.
