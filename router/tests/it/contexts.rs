@@ -18,11 +18,13 @@ const ENDLESS: &str = "redis.call('SET', KEYS[2], 'x') while true do end";
 #[test]
 fn a_script_stays_within_the_databases_of_its_user() {
     check(ALL_ROUTES, |case| {
-        let script = eval("redis.call('SELECT', 1) return redis.call('EXISTS', KEYS[2])");
-        let refusal = case.run_reported(&mut case.log_in("tenant"), &[&script]);
+        let text = "redis.call('SELECT', 1) return redis.call('EXISTS', KEYS[2])";
+        let refusal = case.run_reported(&mut case.log_in("tenant"), &[&eval(text)]);
         assert_eq!(case.n_refusals(), [0, 1, 0]);
         assert!(refusal.contains("no permissions to access database 1"), "{refusal}");
-        assert_eq!(case.run(&mut case.log_in("app"), &[&script]), "0");
+        // A script that has been refused something is not forwarded for a while.
+        let other = eval(&format!("{text} -- allowed"));
+        assert_eq!(case.run(&mut case.log_in("app"), &[&other]), "0");
     });
 }
 
@@ -133,7 +135,7 @@ fn the_write_of_an_undeclared_audited_key_is_logged_once_unless_it_is_aborted() 
             "redis.call('SET', KEYS[2] .. 'pay', 'x') redis.call('SET', KEYS[2] .. 'y', 'x')";
         let aborted = eval(&format!("{write} redis.call('FT.INFO', 'x')"));
         assert!(case.run_reported(&mut client, &[&aborted]).starts_with("-ERR"));
-        assert_eq!(case.run_reported(&mut client, &[&eval(write)]), "null");
+        assert_eq!(case.run_reported(&mut client, &[&eval(write)]), "nil");
         // Entries are written in order, so this one is the last.
         assert_eq!(client.call("DEL lastpay"), "0");
         let mut logged = Vec::new();

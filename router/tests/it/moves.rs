@@ -1,5 +1,6 @@
 //! Clients that move between the workers of a router.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -111,11 +112,16 @@ fn keep_counting_until_moved(other: &str) {
             client.send_all(pair);
         }
     };
+    // More clients would delay each other. Of two with different workers, at least one moves.
+    let by_worker = BTreeMap::from_iter(connect(&world).into_iter().map(|mut client| {
+        let id: usize = client.call("CLIENT ID").parse().expect("a number");
+        (id % world.config.threads, client)
+    }));
     thread::scope(|scope| {
-        for (key, client) in connect(&world).into_iter().enumerate() {
+        for (key, client) in by_worker.into_iter().take(2) {
             scope.spawn(move || count(key, client));
         }
-        until_moved(&world, 2 * N_CLIENTS, || {});
+        until_moved(&world, 4, || {});
         is_over.store(true, Relaxed);
     });
 }

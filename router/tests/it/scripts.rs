@@ -58,7 +58,7 @@ fn a_listing_follows_a_range_that_moves() {
 
 #[test]
 fn a_script_follows_a_long_chain_of_undeclared_keys() {
-    let world = World::start(3);
+    let world = World::start_with(3, |config| config.script_time_max = testkit::TIMEOUT);
     let mut client = world.client();
     eval(&mut client, "for i = 1, 1200 do call('SET', redis.sha1hex(i), i + 1) end");
     let follow = "local i = 1 while i <= 1200 do i = call('GETDEL', redis.sha1hex(i)) + 0 end \

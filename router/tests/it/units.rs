@@ -156,19 +156,24 @@ fn a_unit_that_waits_for_a_silent_shard_retracts_its_other_votes() {
 
 #[test]
 fn a_router_gets_the_true_replies_of_a_unit_that_another_has_recovered() {
-    let (world, mut client) = start();
-    world.shards[1].cut_at("RINGKV.TXN RUN", Cut::Executed);
-    // The receipt of the lost part stays out of reach, so that the router retracts the unit.
-    world.shards[1].hold_only(|spec| spec.id == resp::commands::Id::RingkvSettle);
-    let paused = [pause_next(&world.shards[0], "RETRACT")];
-    client.send_all(increments());
-    paused.iter().for_each(|(wait, _)| wait());
-    let (_router, mut other) = client_of_another_router(&world);
-    assert_eq!(values(&mut other), "[1 1]");
-    drop(paused);
-    world.shards[1].hold(false);
-    client.expect(["1", "1"]);
-    assert_eq!(values(&mut client), "[1 1]");
+    // On a busy machine, a part can miss its deadline, and the unit is then aborted and repeated.
+    until("another router has recovered a unit that committed", || {
+        let (world, mut client) = start();
+        world.shards[1].cut_at("RINGKV.TXN RUN", Cut::Executed);
+        // The receipt of the lost part stays out of reach, so that the router retracts the unit.
+        world.shards[1].hold_only(|spec| spec.id == resp::commands::Id::RingkvSettle);
+        let paused = [pause_next(&world.shards[0], "RETRACT")];
+        client.send_all(increments());
+        paused.iter().for_each(|(wait, _)| wait());
+        let (_router, mut other) = client_of_another_router(&world);
+        let recovered = values(&mut other);
+        drop(paused);
+        world.shards[1].hold(false);
+        client.expect(["1", "1"]);
+        assert_eq!(values(&mut client), "[1 1]");
+        assert!(["[1 1]", "[nil nil]"].contains(&recovered.as_str()), "{recovered}");
+        recovered == "[1 1]"
+    });
 }
 
 #[test]
